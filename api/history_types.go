@@ -1,14 +1,183 @@
 package api
 
-import "time"
+import (
+	"time"
+
+	"github.com/musterhq/muster/registry"
+)
+
+// History is the response to GET .../history of an instance.
+type History struct {
+	Transitions []Transition `json:"transitions"` // newest first
+}
+
+// TransitionList is the response to GET /v1/transitions.
+type TransitionList struct {
+	Index       uint64       `json:"index"`          // of the whole state
+	Transitions []Transition `json:"transitions"`    // newest first
+	More        bool         `json:"more,omitempty"` // older transitions match too, but exceed [ParamLimit]
+
+	// CompleteSince is when the history begins, because older transitions were removed.
+	// It is nil if nothing is missing.
+	CompleteSince *time.Time `json:"complete_since,omitempty"`
+}
+
+// Transition is one record of the history. Of the fields from Instance on, it has the one that Kind
+// names.
+type Transition struct {
+	Kind    TransitionKind `json:"kind"`
+	Service string         `json:"service,omitempty"` // empty for the cluster
+	Index   uint64         `json:"index"`
+	Term    uint64         `json:"term"`         // of the leader that proposed it
+	Time    time.Time      `json:"time"`         // by the clock of that leader
+	By      *Origin        `json:"by,omitempty"` // who requested it; nil if the registry decided it
+
+	// Message describes the other fields for people. Its wording may change, and it can contain text
+	// from clients.
+	Message string `json:"message"`
+
+	Instance *InstanceChange `json:"instance,omitempty"`
+	Policy   *PolicyChange   `json:"policy,omitempty"`
+	Rollout  *RolloutChange  `json:"rollout,omitempty"`
+	Incident *Incident       `json:"incident,omitempty"`
+	Failover *Failover       `json:"failover,omitempty"`
+	Cluster  *ClusterChange  `json:"cluster,omitempty"`
+}
+
+// TransitionKind says what a [Transition] is about.
+type TransitionKind string
+
+// The kinds of transitions.
+const (
+	TransitionInstance TransitionKind = "instance"
+	TransitionPolicy   TransitionKind = "policy"
+	TransitionRollout  TransitionKind = "rollout"
+	TransitionIncident TransitionKind = "incident"
+	TransitionFailover TransitionKind = "failover"
+	TransitionCluster  TransitionKind = "cluster"
+)
+
+// Origin tells who sent a request. In a secure cluster, it has either a token or an operator.
+type Origin struct {
+	Address   string `json:"address"`              // IP address
+	UserAgent string `json:"user_agent,omitempty"` // what the client says about itself, shortened
+	Token     string `json:"token,omitempty"`      // its name
+	TokenID   string `json:"token_id,omitempty"`
+	Operator  string `json:"operator,omitempty"` // the name in the certificate
+}
+
+// InstanceChange is what has happened to an instance. From and To are "absent", "healthy",
+// "unhealthy", "unknown" or "maintenance". They are equal if only the registration or the reason of a
+// maintenance has changed, if the lease of an unhealthy instance has expired, or if a process has
+// exited without ever being registered.
+type InstanceChange struct {
+	ID      string `json:"id"`
+	Version string `json:"version,omitempty"`
+	Address string `json:"address"`
+	From    string `json:"from"`
+	To      string `json:"to"`
+	Rule    string `json:"rule"` // the reason code, such as "registered" or "lease_expired"
+
+	// These fields belong to registrations. Changes also belongs to restores.
+	NewProcess bool          `json:"new_process,omitempty"` // the previous process has not deregistered
+	NewVersion bool          `json:"new_version,omitempty"` // the first instance of a release
+	Changes    []FieldChange `json:"changes,omitempty"`
+
+	// These fields belong to checks, reports and leases.
+	Check  string            `json:"check,omitempty"`   // its name; empty for the instance as a whole
+	Output string            `json:"output,omitempty"`  // of the check or the report, shortened
+	SeenBy []string          `json:"seen_by,omitempty"` // the nodes that observed it
+	Period registry.Duration `json:"period,omitempty"`  // the ttl or the deregister_after that has run out
+	Since  string            `json:"since,omitempty"`   // a TTL began: "heartbeat", "election" or "node_lost"
+
+	// These fields belong to maintenance.
+	Reason string `json:"reason,omitempty"` // as the client has given it, shortened
+	Host   string `json:"host,omitempty"`   // if it is the maintenance of a host
+
+	Exit *Exit `json:"exit,omitempty"` // with the rules "exited" and "start_failed"
+}
+
+// Exit says how a process has ended. A crash loop has one transition, which each exit replaces.
+type Exit struct {
+	registry.Exit
+	Count int       `json:"count"` // of the exits in the loop; at least 1
+	First time.Time `json:"first"` // the time of the first one
+}
+
+// FieldChange is a difference between two registrations of an instance, or between two policies.
+type FieldChange struct {
+	// Field is a path such as "port" or "lease.ttl". The field "more" ends a list that was too long,
+	// and its New is the number of omitted changes.
+	Field string `json:"field"`
+
+	// Key names the entry of a map or a set, such as a version in "split" or a tag in "tags". An entry
+	// of a set has the value true.
+	Key string `json:"key,omitempty"`
+
+	// Old and New have the type of the field. They are nil if it was not set, and for "checks" and
+	// "routes". Strings are shortened.
+	Old any `json:"old,omitempty"`
+	New any `json:"new,omitempty"`
+}
+
+// PolicyChange is what a client has done to a policy.
+type PolicyChange struct {
+	Deleted bool          `json:"deleted,omitempty"`
+	Changes []FieldChange `json:"changes,omitempty"`
+}
+
+// RolloutChange is a stage of a rollout.
+type RolloutChange struct {
+	Version string                 `json:"version"`
+	Stage   string                 `json:"stage"` // "started", "proceeded", "promoted", "rolled_back" or "undecided"
+	Share   float64                `json:"share"` // of the version afterwards, in percent
+	Reason  registry.RolloutReason `json:"reason,omitzero"`
+}
+
+// Failover is the beginning or the end of a time in which a service was served from other sites.
+type Failover struct {
+	Ended bool      `json:"ended"`
+	Begin time.Time `json:"begin,omitzero"` // zero if the history had lost it before the end
+	Sites []string  `json:"sites"`
+
+	// RemoteOnly means that the history had no instance of the service at this site.
+	RemoteOnly bool `json:"remote_only,omitempty"`
+}
+
+// ClusterChange is an event that belongs to no service.
+type ClusterChange struct {
+	Action string `json:"action"` // "node_started" or "restored"
+
+	// These fields describe the start of a node.
+	Node       string    `json:"node,omitempty"`
+	Version    string    `json:"version,omitempty"`     // of Muster
+	StartedAt  time.Time `json:"started_at,omitzero"`   // by the clock of the node
+	AfterCrash bool      `json:"after_crash,omitempty"` // its previous process did not shut down
+}
+
+// FailedStart is the body of POST /v1/services/{service}/failed-starts. It describes a process that
+// has exited before it was registered.
+type FailedStart struct {
+	ID      string        `json:"id"` // that the instance would have had
+	Address string        `json:"address"`
+	Version string        `json:"version,omitempty"`
+	Exit    registry.Exit `json:"exit"`
+}
+
+// FailedStartResponse is the response to a [FailedStart].
+type FailedStartResponse struct {
+	Index uint64 `json:"index"` // of the log entry
+}
 
 // HistoryEventList is the response to GET /v1/history.
 type HistoryEventList struct {
 	Index uint64 `json:"index"` // of the whole state
 
-	// Summary counts the events of the whole period, also those beyond [ParamLimit], as in
-	// "1 incident, 2 crashes and 1 rollback". It is empty if all have [KindChange] or [KindNodes].
-	Summary string `json:"summary"`
+	// Counts counts the incidents, crashes and so on of the whole period, also those beyond
+	// [ParamLimit]. It leaves out [KindChange] and [KindCluster]. Summary says the same for people, as
+	// in "1 incident, 2 crashes and 1 rollback".
+	Counts  map[HistoryKind]int `json:"counts"`
+	Summary string              `json:"summary"`
 
 	Events []HistoryEvent `json:"events"`         // by Time, newest first
 	More   bool           `json:"more,omitempty"` // older events match too, but exceed [ParamLimit]
@@ -20,11 +189,11 @@ type HistoryEventList struct {
 // HistoryEvent describes transitions that belong together in one sentence.
 type HistoryEvent struct {
 	Kind    HistoryKind `json:"kind"`
-	Service string      `json:"service,omitempty"` // empty for the events of a machine or of the nodes
+	Service string      `json:"service,omitempty"` // empty for the events of a machine or of the cluster
 
-	// Text is for people, and its wording may change. It begins with Service, has no full stop, and
-	// can contain text from clients.
-	Text string `json:"text"`
+	// Message is for people, and its wording may change. It begins with Service, has no full stop, and
+	// can contain text from clients. Transitions has the facts.
+	Message string `json:"message"`
 
 	Time time.Time `json:"time"` // when it began
 	End  time.Time `json:"end"`  // when it ended, or when it was last recorded
@@ -43,20 +212,22 @@ type HistoryEvent struct {
 // HistoryKind classifies a [HistoryEvent].
 type HistoryKind string
 
-// The kinds.
+// The kinds of events.
 const (
 	KindIncident  HistoryKind = "incident"  // the calls to a service were failing
 	KindFailover  HistoryKind = "failover"  // a service has lost its instances, and was served from another site
 	KindCrash     HistoryKind = "crash"     // a process has ended without being told to stop
 	KindUnhealthy HistoryKind = "unhealthy" // instances have turned unhealthy for another reason
 	KindRollback  HistoryKind = "rollback"  // a rollout has ended without a promotion
-	KindRelease   HistoryKind = "release"   // a rollout has begun or succeeded, or a version has replaced another
-	KindNodes     HistoryKind = "nodes"     // nodes of Muster have started
+	KindRelease   HistoryKind = "release"   // a rollout has begun or succeeded, or a new version has started
+	KindCluster   HistoryKind = "cluster"   // a node of Muster has started, or a backup was restored
 	KindChange    HistoryKind = "change"    // anything else, such as a start, a stop or a new policy
 )
 
 // Incident is a time in which the calls to a service were failing. It names no caller.
 type Incident struct {
+	Ended bool `json:"ended"` // An incident has two transitions: one while it is open, and one after its end.
+
 	Begin time.Time `json:"begin"` // when the first failures were reported
 	End   time.Time `json:"end"`   // when the last ones were, so far
 

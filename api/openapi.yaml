@@ -189,11 +189,16 @@ paths:
           in: query
           schema: {$ref: '#/components/schemas/RegistrationID'}
           description: Fail with `superseded` if the instance has another one.
-        - name: exit
+        - name: exit_status
           in: query
-          schema: {type: string, maxLength: 256}
+          schema: {type: integer, minimum: 0, maximum: 255}
           description: >-
-            How the process has ended, if nobody has told it to stop, such as `status 3`. The history shows it with the rule `exited`.
+            The process has exited with this status, although nobody has told it to stop. The history shows that with the rule `exited`,
+            or with `start_failed` if the instance never was healthy.
+        - name: exit_signal
+          in: query
+          schema: {$ref: '#/components/schemas/Signal'}
+          description: Instead of `exit_status`, if a signal has terminated the process.
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -209,6 +214,29 @@ paths:
         '404': {$ref: '#/components/responses/InstanceNotFound'}
         '409': {$ref: '#/components/responses/WriteConflict'}
         '412': {$ref: '#/components/responses/PreconditionFailed'}
+        default: {$ref: '#/components/responses/Problem'}
+
+  /v1/services/{service}/failed-starts:
+    parameters:
+      - $ref: '#/components/parameters/service'
+    post:
+      operationId: reportFailedStart
+      tags: [instances]
+      summary: Report a process that has exited before it was registered
+      description: >-
+        Adds a transition with the rule `start_failed` to the [history](history.md). It changes no instance, not even one with the same
+        id. `muster run` sends it. Permission: `write` on the service.
+      parameters:
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Muster-Cluster'
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/FailedStart'}}}
+      responses:
+        '200':
+          description: The exit is recorded.
+          headers: *headers
+          content: {application/json: {schema: {$ref: '#/components/schemas/FailedStartResponse'}}}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/services/{service}/instances/{id}/health:
@@ -576,10 +604,11 @@ paths:
     get:
       operationId: listTransitions
       tags: [activity]
-      summary: List the transitions of all instances
+      summary: List the records of the history
       description: >-
         The [history](history.md) of the services that the caller may read, including instances and services that are gone.
-        With `index`, it waits for a later transition that matches. `--public` does not open the transitions. Permission: any token.
+        With `index`, it waits for a later transition that matches. `--public` does not open the transitions.
+        Permission: any token; `metrics` adds the records of the cluster.
       parameters:
         - {name: service, in: query, description: Only this service. Needs `read` on it., schema: {$ref: '#/components/schemas/Name'}}
         - {name: id, in: query, description: Only instances with this id., schema: {$ref: '#/components/schemas/Name'}}
@@ -606,7 +635,7 @@ paths:
       summary: Tell what has happened
       description: >-
         The [history](history.md) of the services that the caller may read, in the sentences of `muster why` and the dashboard. It includes
-        each incident that overlaps the period. `--public` does not open it. Permission: any token; `metrics` adds the starts of nodes.
+        each incident that overlaps the period. `--public` does not open it. Permission: any token; `metrics` adds the events of the cluster.
       parameters:
         - {name: service, in: query, description: Only this service. Needs `read` on it., schema: {$ref: '#/components/schemas/Name'}}
         - {name: id, in: query, description: Only instances with this id., schema: {$ref: '#/components/schemas/Name'}}
@@ -1688,6 +1717,30 @@ components:
             With `drain`. The names of the other watches, and `node:NAME` for a node whose watches are unknown: it is unreachable, or was
             restarted or added less than 30 s ago. Nodes with the same name are listed by their Raft ids.
 
+    FailedStart:
+      type: object
+      required: [id, address, exit]
+      properties:
+        id: {$ref: '#/components/schemas/Name', description: The id that the instance would have had.}
+        address: {type: string, description: The address that it would have had.}
+        version: {type: string, description: Its `metadata.version`. A long one is shortened.}
+        exit: {$ref: '#/components/schemas/Exit'}
+    FailedStartResponse:
+      type: object
+      required: [index]
+      properties:
+        index: {$ref: '#/components/schemas/Index', description: Of the log entry with the record.}
+    Exit:
+      type: object
+      description: How a process has ended.
+      properties:
+        status: {type: integer, minimum: 0, maximum: 255, description: 'The exit status. With a signal it is 0. Responses always have it.'}
+        signal: {$ref: '#/components/schemas/Signal', description: If a signal has terminated the process.}
+    Signal:
+      type: string
+      description: The name of a signal. The numbers differ between operating systems.
+      pattern: '^SIG[A-Z0-9]{1,12}$'
+      examples: [SIGKILL]
     BatchRequest:
       type: object
       required: [operations]
@@ -1910,7 +1963,7 @@ components:
       allOf:
         - $ref: '#/components/schemas/RolloutSummary'
         - type: object
-          required: [service, id, steps, step_time, min_calls, max_wait, plan, step, reason, started_at, started_by, canary, rest]
+          required: [service, id, steps, step_time, min_calls, max_wait, plan, step, started_at, canary, rest]
           properties:
             service: {$ref: '#/components/schemas/Name'}
             id: {$ref: '#/components/schemas/Index', description: The index at which it was started.}
@@ -1920,11 +1973,11 @@ components:
             max_wait: {$ref: '#/components/schemas/Duration'}
             plan: {type: array, items: {type: number}, description: 'The shares of all steps, with the last one.'}
             step: {type: integer, description: 'The position in `plan`, from 1. It is 0 before the first step.'}
-            reason: {type: string, description: For the verdict. Empty before.}
+            reason: {$ref: '#/components/schemas/RolloutReason', description: For the verdict. Absent before.}
+            message: {type: string, description: 'The reason, for people. Its wording may change. Absent before the verdict.'}
             waiting_for: {type: string, description: 'What keeps the rollout in its step, for people.'}
             warning: {type: string, description: 'What needs attention, such as too few calls for a verdict.'}
-            started_at: {$ref: '#/components/schemas/Time'}
-            started_by: {type: string, description: 'The name of the token or certificate; without one, the user or the address. The history has the details.'}
+            started_at: {$ref: '#/components/schemas/Time', description: The history says by whom.}
             canary: {$ref: '#/components/schemas/RolloutFigures', description: Of the version.}
             rest: {$ref: '#/components/schemas/RolloutFigures', description: Of the versions without a share of their own.}
             replaced: {type: array, items: {type: string}, description: The versions to which an abort would return after the promotion.}
@@ -1932,9 +1985,44 @@ components:
             previous_state: {type: string, enum: [promoted, rolled_back, undecided], description: 'Its verdict, for a client that was waiting for it.'}
             confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
             unconfirmed: {type: array, items: {type: string}, description: With `drain`. As for a deregistration.}
+    RolloutReason:
+      type: object
+      description: |
+        The rule that has ended a rollout, and the figures that it has compared. They can cover only the last calls.
+
+        | `code` | verdict | meaning | fields that matter |
+        | --- | --- | --- | --- |
+        | `passed` | promoted | it has passed all steps | `canary.successful` |
+        | `first_version` | promoted | no other version is registered | |
+        | `only_version` | promoted | no other running version has a share | |
+        | `baseline_failing` | promoted or undecided | the rest fails more | `period` if undecided |
+        | `baseline_down` | promoted or undecided | the rest is not healthy | `period` if undecided |
+        | `failures` | rolled back | more of its calls fail | `calls` and `failed` of both |
+        | `client_errors` | rolled back | more of its calls get 4xx or fail | `calls`, `failed` and `client_errors` of both |
+        | `slow_median` | rolled back | it is slower | `median` of both |
+        | `slow_p90` | rolled back | its slow calls are slower | `p90` of both |
+        | `crashes` | rolled back | its instances crash or turn unhealthy | `crashes` of both |
+        | `unhealthy` | rolled back | it has had no healthy instance | `period` |
+        | `fails_alone` | rolled back | its calls get 4xx or fail while the rest is down | `calls`, `failed` and `client_errors` of `canary` |
+        | `aborted` | rolled back | a client has requested it; the history says which | |
+        | `no_instance` | undecided | no instance became healthy | `period` |
+        | `no_traffic` | undecided | no call was reported | `period` |
+        | `timeout` | undecided | `max_wait` has passed | `period`, `canary.successful` |
+        | `too_many_versions` | undecided | a split can't list all running versions | |
+      required: [code]
+      properties:
+        code:
+          type: string
+          enum: [passed, first_version, only_version, baseline_failing, baseline_down, failures, client_errors, slow_median, slow_p90,
+            crashes, unhealthy, fails_alone, aborted, no_instance, no_traffic, timeout, too_many_versions]
+        canary: {$ref: '#/components/schemas/RolloutFigures', description: Of the version. Absent if all are 0.}
+        rest: {$ref: '#/components/schemas/RolloutFigures', description: Of the versions that it was compared with. Absent if all are 0.}
+        period: {$ref: '#/components/schemas/Duration', description: The time limit that was reached.}
     RolloutFigures:
       type: object
-      description: The first tries of the calls in all steps. After an abort, the step that was aborted is missing.
+      description: >-
+        The first tries of calls. In a rollout they cover all steps, except for one that was aborted. In a reason they cover the calls that
+        were compared.
       required: [calls, successful, failed, client_errors, crashes, median, p90]
       properties:
         calls: {type: integer, format: int64}
@@ -2071,7 +2159,8 @@ components:
       type: object
       description: >-
         The transitions of the watched services since the last id, the newest first, and at most 1,000. Filters for instances do not apply.
-        The first set of a watch without a position has none.
+        The first set of a watch without a position has none. A watch of all services also gets those of the cluster, if its token has
+        `metrics`. The record of a crash loop arrives again with each exit, and no event removes those that it replaces.
       required: [event, data]
       properties:
         event: {type: string, const: transitions}
@@ -2127,21 +2216,31 @@ components:
         transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}}
     HistoryEventList:
       type: object
-      required: [index, summary, events]
+      required: [index, counts, summary, events]
       properties:
         index: {$ref: '#/components/schemas/Index'}
-        summary: {type: string, description: 'Counts all events of the period, as in `1 incident and 2 crashes`. Empty if all are routine.'}
+        counts:
+          type: object
+          description: >-
+            How many incidents, crashes and so on the whole period has, also beyond the limit, by the `kind` of their events. Each exit of
+            a crash loop counts, and each released version counts once. `change`, `cluster` and kinds without events are left out.
+          additionalProperties: {type: integer}
+        summary: {type: string, description: 'The counts for people, as in `1 incident and 2 crashes`. Empty if there are none.'}
         events: {type: array, items: {$ref: '#/components/schemas/HistoryEvent'}}
         more: {type: boolean, description: 'Older events match too, but exceed the limit.'}
         complete_since: {$ref: '#/components/schemas/Time', description: Earlier events may be missing. Absent if none is missing since `since`.}
     HistoryEvent:
       type: object
       description: Transitions that belong together.
-      required: [kind, text, time, end, transitions]
+      required: [kind, message, time, end, transitions]
       properties:
-        kind: {type: string, enum: [incident, failover, crash, unhealthy, rollback, release, nodes, change], description: 'See [the kinds](history.md#events).'}
-        service: {$ref: '#/components/schemas/Name', description: Absent for a failed machine and for nodes.}
-        text: {type: string, description: 'A sentence that begins with the service. Its wording may change, and it can contain text from clients.'}
+        kind: {type: string, enum: [incident, failover, crash, unhealthy, rollback, release, cluster, change], description: 'See [the kinds](history.md#events).'}
+        service: {$ref: '#/components/schemas/Name', description: Absent for a failed machine and for the cluster.}
+        message:
+          type: string
+          description: >-
+            A sentence for people, which begins with the service. Its wording may change, and it can contain text from clients. Scripts
+            should read `transitions`.
         time: {$ref: '#/components/schemas/Time', description: When it began.}
         end: {$ref: '#/components/schemas/Time', description: 'When it ended, or when it was last recorded.'}
         ongoing: {type: boolean, description: 'An incident is still open, or the service is still served from another site.'}
@@ -2151,8 +2250,9 @@ components:
     Incident:
       type: object
       description: A time in which [the calls to a service were failing](history.md#incidents). It names no caller.
-      required: [begin, end, calls, failed_calls]
+      required: [ended, begin, end, calls, failed_calls]
       properties:
+        ended: {type: boolean, description: 'An incident has two transitions: one while it is open, and one after its end.'}
         begin: {$ref: '#/components/schemas/Time', description: When the first failures were reported.}
         end: {$ref: '#/components/schemas/Time', description: 'When the last ones were, so far.'}
         calls: {type: integer, format: int64, description: An estimate of the calls between the first failure and the last.}
@@ -2171,62 +2271,174 @@ components:
         more: {type: boolean, description: 'Older transitions match too, but exceed the limit.'}
         complete_since:
           $ref: '#/components/schemas/Time'
-          description: From this time on, only updates of registrations can be missing. Absent if none is missing since `since`.
+          description: From this time on, only updates of registrations and failed starts can be missing. Absent if none is missing since `since`.
     Transition:
       type: object
-      description: '`from` and `to` are equal if only the registration or the reason of a maintenance has changed, or if the lease of an unhealthy instance has expired.'
-      required: [service, id, index, time, from, to, cause]
+      description: >-
+        One record of the [history](history.md). Of the fields `instance`, `policy`, `rollout`, `incident`, `failover` and `cluster`, it has
+        exactly the one that `kind` names.
+      required: [kind, index, term, time, message]
       properties:
-        service: {$ref: '#/components/schemas/Name'}
-        id: {type: string, description: 'Of the instance. For a policy, a rollout or an incident it is `traffic policy`, `version rollout` or `failing calls`, and `from` and `to` are `absent`.'}
-        version: {type: string, description: Of the instance or the rollout.}
-        address: {type: string, description: Of the instance.}
+        kind: {type: string, enum: [instance, policy, rollout, incident, failover, cluster]}
+        service: {$ref: '#/components/schemas/Name', description: Absent for the cluster.}
         index: {$ref: '#/components/schemas/Index', description: The index of the log entry with the change.}
+        term: {type: integer, format: int64, description: The Raft term of the leader.}
         time:
           $ref: '#/components/schemas/Time'
           description: By the clock of the leader. Two leaders may have different clocks, so order transitions by `index`.
+        by: {$ref: '#/components/schemas/Origin', description: The client that has requested the change. Absent if the registry has decided.}
+        message:
+          type: string
+          description: The other fields as a sentence for people. Its wording may change, and it can contain text from clients.
+        instance: {$ref: '#/components/schemas/InstanceChange'}
+        policy: {$ref: '#/components/schemas/PolicyChange'}
+        rollout: {$ref: '#/components/schemas/RolloutChange'}
+        incident: {$ref: '#/components/schemas/Incident'}
+        failover: {$ref: '#/components/schemas/Failover'}
+        cluster: {$ref: '#/components/schemas/ClusterChange'}
+    Origin:
+      type: object
+      description: Who has sent a request. In a secure cluster, it has either a token or an operator.
+      required: [address]
+      properties:
+        address: {type: string, description: The IP address of the client.}
+        user_agent:
+          type: string
+          description: >-
+            Up to 100 bytes of its `User-Agent`. `muster` and the Go SDK send the names of the application, the user and the host. A
+            client can send any name.
+        token: {type: string, description: The name of its token.}
+        token_id: {type: string, description: The id of its token.}
+        operator: {type: string, description: The name in its certificate.}
+    InstanceChange:
+      type: object
+      description: |
+        What has happened to an instance. `from` and `to` are equal if only the registration or the reason of a maintenance has changed, if
+        the lease of an unhealthy instance has expired, or if a process has exited without ever being registered. In that last case they
+        are `absent`, or the condition of an instance that another process has registered with the same id.
+
+        | `rule` | meaning | further fields |
+        | --- | --- | --- |
+        | `registered` | a client has registered it | `new_process`, `new_version`, `changes` |
+        | `deregistered` | a client has deregistered it | |
+        | `exited` | its process has ended without being told to stop | `exit` |
+        | `start_failed` | its process has ended before it was healthy | `exit` |
+        | `reported` | a client has reported its health | `check`, `output` |
+        | `maintenance` | a maintenance has begun, changed or ended | `reason`, `host` |
+        | `lease_expired` | the `ttl` of its lease or of a check has run out | `check`, `period`, `since`, `seen_by` |
+        | `lease_revived` | a heartbeat has arrived after that | `seen_by` |
+        | `lease_reaped` | the `deregister_after` of its lease or of a check has run out | `check`, `period`, `seen_by` |
+        | `check_passed` | a check has passed | `check`, `output`, `seen_by` |
+        | `check_failed` | it responded that it is unhealthy, or refused the connection | `check`, `output`, `seen_by` |
+        | `check_silent` | it did not respond | `check`, `output`, `seen_by` |
+        | `check_not_run` | the check could not run, for example because its address is forbidden | `check`, `output`, `seen_by` |
+        | `host` | a check of its [host](consul.md#both-apis) has changed | `check` |
+        | `restored` | an operator has restored a backup | `changes` |
+      required: [id, address, from, to, rule]
+      properties:
+        id: {$ref: '#/components/schemas/Name'}
+        version: {type: string, description: 'Its `metadata.version`, shortened.'}
+        address: {type: string}
         from: {$ref: '#/components/schemas/Condition'}
         to: {$ref: '#/components/schemas/Condition'}
-        cause: {$ref: '#/components/schemas/Cause'}
+        rule:
+          type: string
+          enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
+            check_silent, check_not_run, restored, host, exited, start_failed]
+        new_process: {type: boolean, description: 'Another process has registered it, although the previous one had not deregistered.'}
+        new_version:
+          type: boolean
+          description: >-
+            The first instance of a release without a rollout: the history has instances of the service, but none with this version and no
+            rollout of it.
+        changes:
+          type: array
+          items: {$ref: '#/components/schemas/FieldChange'}
+          description: How the registration differs from the one that it has replaced.
+        check: {type: string, description: The name of the check. Absent for the instance as a whole.}
+        output: {type: string, maxLength: 256, description: 'Of the check or the report, shortened.'}
+        seen_by: {type: array, items: {type: string}, description: 'The nodes that observed the instance, if the registry decided.'}
+        period: {$ref: '#/components/schemas/Duration', description: The `ttl` or the `deregister_after` that has run out.}
+        since:
+          type: string
+          enum: [heartbeat, election, node_lost]
+          description: >-
+            When the `ttl` began: with the last heartbeat or report, with the election of the leader, or with the loss of the node that
+            forwarded the last heartbeat.
+        reason: {type: string, maxLength: 256, description: 'Of the maintenance, shortened.'}
+        host: {type: string, description: If it is the maintenance of a host.}
+        exit: {$ref: '#/components/schemas/RecordedExit'}
     Condition:
       type: string
       enum: [absent, healthy, unhealthy, unknown, maintenance]
       description: '`maintenance` applies with any status.'
-    Cause:
-      type: object
-      required: [rule, evidence, seen_by, term]
-      properties:
-        rule:
-          type: string
-          description: >-
-            `check_failed`: the instance responded that it is unhealthy, or refused the connection. `check_silent`: it did not respond.
-            `check_not_run`: the check could not run, for example because its address is forbidden.
-            `exited`: its process has ended without being told to stop. `rollout`: a rollout has started, proceeded or ended.
-            `restored`: from a snapshot. `host`: a check of its [host](consul.md#both-apis). `lease_expired` and `lease_reaped`
-            also stand for the `ttl` and the `deregister_after` of a check. `policy`: the policy of the service has changed, and no instance.
-            `incident` and `incident_ended`: the calls to the service have begun and ceased to fail.
-          enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
-            check_silent, check_not_run, restored, host, policy, exited, rollout, incident, incident_ended]
-        incident: {$ref: '#/components/schemas/Incident'}
-        evidence:
-          type: string
-          description: >-
-            Up to 256 bytes of the output of a report or a check, the reason of a maintenance, or the changed fields with their old and new
-            values: `port 8080 → 8081, metadata.version 2.3.1 → 2.3.2`.
-        by:
-          type: object
-          description: The client that has requested the change. Absent if the registry has decided.
-          required: [address]
+    RecordedExit:
+      description: >-
+        A crash loop has one transition. If a process of the same id and version ends in the same way within six minutes, its transition
+        replaces that of the previous exit, and those of the restart in between.
+      allOf:
+        - $ref: '#/components/schemas/Exit'
+        - type: object
+          required: [count, first]
           properties:
-            address: {type: string, description: Its IP address.}
-            user_agent:
-              type: string
-              description: >-
-                Up to 100 bytes of its `User-Agent`. `muster` and the Go SDK send the names of the application, the user and the host. A
-                client can send any name.
-            identity: {type: string, description: Its token or certificate in a secure cluster.}
-        seen_by: {type: array, items: {type: string}, description: 'The nodes that observed the instance, if the registry decided.'}
-        term: {type: integer, format: int64, description: The Raft term of the leader.}
+            count: {type: integer, minimum: 1, description: How many exits the transition stands for.}
+            first: {$ref: '#/components/schemas/Time', description: Of the first one. The transition has the time of the last one.}
+    FieldChange:
+      type: object
+      description: A difference between two registrations of an instance, or between two policies.
+      required: [field]
+      properties:
+        field:
+          type: string
+          description: The path of the field. `more` ends a list that was too long, and its `new` is the number of omitted changes.
+          enum: [address, port, identity, zone, weight, lease.ttl, lease.deregister_after, checks, tags, metadata,
+            access.enforce, sticky.header, sticky.cookie, pin_header, timeout, try_timeout, retries, routes, split, access.allow, more]
+        key:
+          type: string
+          description: >-
+            The entry of `metadata`, `split`, `tags` or `access.allow`. An entry of the last two has the value `true`. In `split`, it is
+            absent for the instances without a version.
+        old:
+          $ref: '#/components/schemas/FieldValue'
+          description: Absent if the field or the entry was not set, and for `checks` and `routes`.
+        new: {$ref: '#/components/schemas/FieldValue', description: Likewise.}
+    FieldValue:
+      description: A value with the type of its field. Strings are shortened to 48 bytes.
+      oneOf: [{type: string}, {type: number}, {type: boolean}]
+    PolicyChange:
+      type: object
+      description: What a client has done to a policy. It is empty if the policy was written without a change.
+      properties:
+        deleted: {type: boolean}
+        changes: {type: array, items: {$ref: '#/components/schemas/FieldChange'}, description: Absent after a deletion.}
+    RolloutChange:
+      type: object
+      description: A rollout has started, reached its next step, or ended.
+      required: [version, stage, share]
+      properties:
+        version: {type: string}
+        stage: {type: string, enum: [started, proceeded, promoted, rolled_back, undecided], description: The last three are verdicts.}
+        share: {type: number, description: The percent of the calls that the version has afterwards.}
+        reason: {$ref: '#/components/schemas/RolloutReason', description: Only with a verdict.}
+    Failover:
+      type: object
+      description: The beginning or the end of a time in which a service was served from other sites.
+      required: [ended, sites]
+      properties:
+        ended: {type: boolean}
+        begin: {$ref: '#/components/schemas/Time', description: Absent if the history had lost the beginning before the end.}
+        sites: {type: array, maxItems: 5, items: {type: string}, description: 'Of the first copies and, after the end, of the last ones.'}
+        remote_only: {type: boolean, description: 'The history had no instance of the service at this site, so nothing has failed here.'}
+    ClusterChange:
+      type: object
+      description: A node has started, or an operator has restored a backup. Only callers with the permission `metrics` see it.
+      required: [action]
+      properties:
+        action: {type: string, enum: [node_started, restored], description: The other fields belong to `node_started`.}
+        node: {type: string, description: The name of the node.}
+        version: {type: string, description: Of Muster.}
+        started_at: {$ref: '#/components/schemas/Time', description: By the clock of the node.}
+        after_crash: {type: boolean, description: Its previous process did not shut down.}
     MissingNodes:
       type: array
       items: {type: string}

@@ -50,6 +50,12 @@ func PathInstances(service string) string {
 	return PathService(service) + "/instances"
 }
 
+// PathFailedStarts returns the path for reports of processes that have exited before they were
+// registered.
+func PathFailedStarts(service string) string {
+	return PathService(service) + "/failed-starts"
+}
+
 // PathInstance returns the path of an instance.
 func PathInstance(service, id string) string {
 	return PathInstances(service) + "/" + url.PathEscape(id)
@@ -158,7 +164,8 @@ const (
 	ParamTokens = "tokens" // of a restore: [KeepTokens] or [RestoreTokens]
 
 	ParamRegistrationID = "registration_id" // of a deregistration: the process that requests it
-	ParamExit           = "exit"            // of a deregistration: how the process of the instance has ended
+	ParamExitStatus     = "exit_status"     // of a deregistration: the process has exited with this status
+	ParamExitSignal     = "exit_signal"     // of a deregistration: this signal has terminated the process
 	ParamWithoutLeader  = "without_leader"  // of the readiness: a node stays ready while it finds no leader
 
 	// ParamAgain of a registration or a batch says that the process has registered the instances

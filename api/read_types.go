@@ -1,8 +1,6 @@
 package api
 
 import (
-	"time"
-
 	"github.com/musterhq/muster/registry"
 )
 
@@ -69,58 +67,6 @@ type DiscoverResponse struct {
 // responding at the same time.
 type Preservation struct {
 	Reason string `json:"reason"`
-}
-
-// History is the response to GET .../history of an instance.
-type History struct {
-	Transitions []Transition `json:"transitions"` // newest first
-}
-
-// TransitionList is the response to GET /v1/transitions.
-type TransitionList struct {
-	Index       uint64       `json:"index"`          // of the whole state
-	Transitions []Transition `json:"transitions"`    // newest first
-	More        bool         `json:"more,omitempty"` // older transitions match too, but exceed [ParamLimit]
-
-	// CompleteSince is when the history begins, because older transitions were removed.
-	// It is nil if nothing is missing.
-	CompleteSince *time.Time `json:"complete_since,omitempty"`
-}
-
-// Transition is a change of an instance's status. From and To are "absent", "healthy", "unhealthy",
-// "unknown" or "maintenance". They are equal if only the registration has changed, such as the
-// port, or the reason of a maintenance, or if the lease of an unhealthy instance has expired.
-type Transition struct {
-	Service string    `json:"service"`
-	ID      string    `json:"id"`
-	Version string    `json:"version,omitempty"` // of the instance or the rollout
-	Address string    `json:"address,omitempty"` // of the instance
-	Index   uint64    `json:"index"`
-	Time    time.Time `json:"time"` // by the clock of the leader
-	From    string    `json:"from"`
-	To      string    `json:"to"`
-	Cause   Cause     `json:"cause"`
-}
-
-// Cause explains a [Transition].
-type Cause struct {
-	Rule     string   `json:"rule"`         // such as "registered" or "lease_expired"
-	Evidence string   `json:"evidence"`     // for example the output of a check, shortened; can be empty
-	By       *Origin  `json:"by,omitempty"` // who requested it; nil if the registry decided it
-	SeenBy   []string `json:"seen_by"`      // nodes that observed it; empty if a client caused the transition
-	Term     uint64   `json:"term"`         // of the leader that proposed it
-
-	Incident *Incident `json:"incident,omitempty"` // with the rules "incident" and "incident_ended"
-}
-
-// Origin tells who sent a request.
-type Origin struct {
-	Address   string `json:"address"`              // IP address
-	UserAgent string `json:"user_agent,omitempty"` // what the client says about itself, shortened
-
-	// Identity is set only in a secure cluster. Examples are "token shop (5d41402abc4b2a76)" and
-	// "operator anna".
-	Identity string `json:"identity,omitempty"`
 }
 
 // WatcherList is the response to GET /v1/services/{service}/watchers.

@@ -26,6 +26,9 @@ type Rollout struct {
 	Plan     []float64 `json:"plan"`               // the shares of all steps
 	Replaced []string  `json:"replaced,omitempty"` // see [registry.Rollout.Replaced]
 
+	// Message describes the reason for people, and is empty before the verdict. Its wording may change.
+	Message string `json:"message,omitempty"`
+
 	// WaitingFor says what keeps an active rollout in its step. Warning says what its owner should
 	// do something about. Both are for people, and can be empty.
 	WaitingFor string `json:"waiting_for,omitempty"`

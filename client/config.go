@@ -108,11 +108,11 @@ type Config struct {
 	// transport with HTTP/2 needs pings to notice dead connections: see [http.HTTP2Config].
 	Transport http.RoundTripper
 
-	commandSlot
+	commandSlot //nolint:unused // apiclient.CommandOf reaches it through a promoted method.
 }
 
 // commandSlot keeps the name of the embedded field unexported.
-type commandSlot = apiclient.CommandSlot
+type commandSlot = apiclient.CommandSlot //nolint:unused // see its field
 
 // validate returns all errors in the configuration.
 func (c Config) validate() error {

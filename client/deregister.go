@@ -4,12 +4,11 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/registry"
 )
 
 // closeTimeout limits how long [Registration.Close] waits.
@@ -21,22 +20,29 @@ const closeTimeout = 10 * time.Second
 // success, or after [Registration.Drain], it does nothing. Close also works after [Client.Close].
 //
 // If a newer process has registered the instance, Close leaves it registered and returns nil.
-func (r *Registration) Close(ctx context.Context) error { return r.CloseAfterExit(ctx, "") }
+func (r *Registration) Close(ctx context.Context) error { return r.close(ctx, nil) }
 
 // CloseAfterExit is like [Registration.Close], for a supervisor whose process has ended without
-// being told to stop. The history shows how, such as "status 3", and shortens it to 256 bytes.
-func (r *Registration) CloseAfterExit(ctx context.Context, how string) error {
-	how = strings.ToValidUTF8(how[:min(len(how), operation.MaxExitBytes)], "")
+// being told to stop. The history records how it has ended. If the exit is invalid, CloseAfterExit
+// returns a [registry.InvalidError] and does nothing.
+func (r *Registration) CloseAfterExit(ctx context.Context, exit registry.Exit) error {
+	if err := exit.Validate(); err != nil {
+		return err
+	}
+	return r.close(ctx, &exit)
+}
+
+func (r *Registration) close(ctx context.Context, exit *registry.Exit) error {
 	ctx, cancel := context.WithTimeout(ctx, closeTimeout)
 	defer cancel()
-	if err := r.closeWith(ctx, func(o *owner) error { return o.deregister(ctx, how) }); err != nil {
+	if err := r.closeWith(ctx, func(o *owner) error { return o.deregister(ctx, exit) }); err != nil {
 		return fmt.Errorf("deregister %s %s: %w", r.owner.name.Service, r.owner.name.ID, err)
 	}
 	return nil
 }
 
 // deregister is the owner's part of [Registration.Close].
-func (o *owner) deregister(ctx context.Context, exit string) error {
+func (o *owner) deregister(ctx context.Context, exit *registry.Exit) error {
 	o.wantDocument(nil)
 	if o.keys.deregister == "" { // A retry must repeat the first request exactly.
 		o.keys.exit = exit

@@ -52,10 +52,10 @@ type instanceState struct {
 
 // idempotencyKeys make the retries of a write count as one. Each is "" before the first try.
 type idempotencyKeys struct {
-	register   string // for the wanted document, until the registry has decided
-	report     string // for the wanted report, until the next registration
-	deregister string // until a Close or Drain has succeeded
-	exit       string // is sent with the key deregister, so it must not change after the first try
+	register   string         // for the wanted document, until the registry has decided
+	report     string         // for the wanted report, until the next registration
+	deregister string         // until a Close or Drain has succeeded
+	exit       *registry.Exit // is sent with the key deregister, so it must not change after the first try
 }
 
 // claim is what the writes of an owner have achieved since its last deregistration.

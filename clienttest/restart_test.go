@@ -55,7 +55,7 @@ func TestRequestsOfAnOldProcessAreRefused(t *testing.T) {
 			{"PUT", p1, `{` + document + `, "registration_id": "a b"}`, 400, "registration_id"},
 			{"PUT", p1, `{` + document + `, "registration_id": "old"}`, 201, ""},
 			{"PUT", p1 + "/health", `{"status": "unhealthy", "registration_id": "old"}`, 200, ""},
-			{"PUT", p1, `{` + document + `, "registration_id": "new"}`, 200, `"reported":{"status":"unhealthy"}`},
+			{"PUT", p1, `{` + document + `, "registration_id": "new"}`, 200, `"status":"healthy"`},
 			{"PUT", p1, `{` + document + `}`, 200, `"modify_index":3`},
 			{"PUT", p1, `{` + document + `, "zone": "a"}`, 200, `"registration_id":"new"`},
 

@@ -118,7 +118,7 @@ func leased(tb testing.TB, leases, size, together int) (*Machine, []*raft.Log) {
 			begin.Operations = append(begin.Operations, operation.Register{Instance: i.Normalize()})
 			end.Operations = append(end.Operations, operation.ExpireLease{
 				LeaseName: operation.LeaseName{Service: i.Service, ID: i.ID, Index: index},
-				Cause:     operation.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n1"}},
+				Cause:     operation.Cause{Period: 3e9, SeenBy: []string{"n1"}},
 			})
 		}
 		mustApply(tb, m, entryOf(uint64(1+from/together), begin))

@@ -19,8 +19,8 @@ import (
 const CommandVersion = 1
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a
-// [HostMaintenanceChange], a [RecordIncidents], a step of a restore, or a change of a rollout or of
-// the tokens.
+// [HostMaintenanceChange], a record for the history, a step of a restore, or a change of a rollout
+// or of the tokens.
 type Command interface {
 	// Keys names what the command changes. Commands with a common key need different log entries. A
 	// command without keys needs an entry of its own.
@@ -67,6 +67,8 @@ func commandDecoders() decoders {
 		kindAbortRollout:          decodeAbortRollout,
 		kindDecideRollout:         decodeDecideRollout,
 		kindRecordIncidents:       decodeRecordIncidents,
+		kindRecordFailedStart:     decodeRecordFailedStart,
+		kindRecordNodeStart:       decodeRecordNodeStart,
 	}
 }
 

@@ -33,11 +33,15 @@ var introducedIn = map[int]map[string]string{
 		"Policy.Access":   "Allow Enforce",
 
 		"Policy.Rollout":                "Version State Share Since Replaced ReplacedEarlier Rejected",
-		"Policy.Rollout.RolloutDetails": "ID StartedAt StartedBy Step Reason PreviousID PreviousState",
+		"Policy.Rollout.RolloutDetails": "ID StartedAt Step PreviousID PreviousState",
 
 		"Policy.Rollout.RolloutDetails.RolloutSettings": "Steps StepTime MinCalls MaxWait",
 		"Policy.Rollout.RolloutDetails.Canary":          "Calls Successful Failed ClientErrors Crashes Median P90",
 		"Policy.Rollout.RolloutDetails.Rest":            "Calls Successful Failed ClientErrors Crashes Median P90",
+
+		"Policy.Rollout.RolloutDetails.Reason":        "Code Period",
+		"Policy.Rollout.RolloutDetails.Reason.Canary": "Calls Successful Failed ClientErrors Crashes Median P90",
+		"Policy.Rollout.RolloutDetails.Reason.Rest":   "Calls Successful Failed ClientErrors Crashes Median P90",
 
 		"CheckType": "http tcp grpc ttl",
 	},

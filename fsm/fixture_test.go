@@ -30,13 +30,13 @@ func newMachine() *Machine {
 // writeOf returns a write without an idempotency key.
 func writeOf(ops ...operation.Operation) Write { return Write{Operations: ops} }
 
-// entryOf returns a log entry with writes.
-func entryOf(index uint64, writes ...Write) *raft.Log {
-	encoded := make([][]byte, len(writes))
+// entryOf returns a log entry with commands.
+func entryOf[C Command](index uint64, commands ...C) *raft.Log {
+	encoded := make([][]byte, len(commands))
 	version := 1
-	for i, w := range writes {
-		encoded[i] = w.Encode()
-		version = max(version, w.MinVersion())
+	for i, c := range commands {
+		encoded[i] = c.Encode()
+		version = max(version, c.MinVersion())
 	}
 	return &raft.Log{
 		Index: index,
@@ -58,14 +58,71 @@ func registerOp(service, id, version string) operation.Register {
 	return operation.Register{Instance: i.Normalize()}
 }
 
+// The IDs of copies from two other sites.
+const (
+	copyFromWest = "cluster:west:x-0123abcd"
+	copyFromEast = "cluster:east:x-0123abcd"
+)
+
+// The instances of the logs that are drawn.
+var (
+	drawnServices = []string{"orders", "payments", "search"}
+	drawnIDs      = []string{"i1", "i2", "i3", "i4", copyFromWest, copyFromEast}
+)
+
+func drawName(t *rapid.T) (service, id string) {
+	return rapid.SampledFrom(drawnServices).Draw(t, "service"), rapid.SampledFrom(drawnIDs).Draw(t, "id")
+}
+
+func drawVersion(t *rapid.T) string { return rapid.SampledFrom([]string{"1", "2"}).Draw(t, "version") }
+
+func drawExit(t *rapid.T) registry.Exit {
+	return rapid.SampledFrom([]registry.Exit{{Status: 1}, {Status: 1}, {Signal: "SIGKILL"}, {}}).Draw(t, "exit")
+}
+
+// drawCrashLoop draws the commands of a process that exits a few times, mostly in the same way.
+func drawCrashLoop(t *rapid.T) (commands []Command) {
+	service, id := drawName(t)
+	start := history.FailedStart{Service: service, ID: id, Address: "10.0.0.1"}
+	for n := range rapid.IntRange(1, 4).Draw(t, "runs") {
+		if n == 0 || rapid.IntRange(0, 5).Draw(t, "differs") == 5 {
+			start.Version = drawVersion(t)
+			start.Exit = drawExit(t)
+		}
+		register := registerOp(service, id, start.Version)
+		switch rapid.IntRange(0, 2).Draw(t, "progress") {
+		case 0:
+			key := rapid.SampledFrom([]string{"", "", "", "k1"}).Draw(t, "key")
+			commands = append(commands, RecordFailedStart{Key: key, Start: start})
+			continue
+		case 1: // It never becomes healthy.
+			register.Instance.Checks = []registry.Check{{Type: registry.CheckTCP}}
+			register.Instance = register.Instance.Normalize()
+		}
+		exit := operation.Deregister{Service: service, ID: id, Exit: new(start.Exit)}
+		commands = append(commands, writeOf(register), writeOf(exit))
+	}
+	return commands
+}
+
+func drawNodeStart(t *rapid.T) Command {
+	return RecordNodeStart{Start: history.NodeStart{
+		Node: rapid.SampledFrom([]string{"n1", "n2"}).Draw(t, "node"),
+		At:   rapid.Int64Range(1, 2).Draw(t, "at"),
+	}}
+}
+
 // drawOperation draws an operation on one of a few instances.
 func drawOperation(t *rapid.T) operation.Operation {
-	service := rapid.SampledFrom([]string{"orders", "payments", "search"}).Draw(t, "service")
-	id := fmt.Sprintf("i%d", rapid.IntRange(1, 4).Draw(t, "id"))
+	service, id := drawName(t)
 	process := rapid.SampledFrom([]string{"", "", "p1", "p2"}).Draw(t, "process")
 	switch rapid.IntRange(0, 5).Draw(t, "operation") {
 	case 0:
-		return operation.Deregister{Service: service, ID: id, RegistrationID: process}
+		op := operation.Deregister{Service: service, ID: id, RegistrationID: process}
+		if rapid.Bool().Draw(t, "exited") {
+			op.Exit = new(drawExit(t))
+		}
+		return op
 	case 1:
 		status := rapid.SampledFrom([]registry.Status{registry.Healthy, registry.Unhealthy, registry.Unknown}).
 			Draw(t, "status")
@@ -78,7 +135,7 @@ func drawOperation(t *rapid.T) operation.Operation {
 			Maintenance: registry.Maintenance{Enabled: rapid.Bool().Draw(t, "enabled")},
 		}
 	default:
-		op := registerOp(service, id, rapid.SampledFrom([]string{"1", "2"}).Draw(t, "version"))
+		op := registerOp(service, id, drawVersion(t))
 		op.Instance.RegistrationID = process
 		return op
 	}
@@ -90,6 +147,18 @@ func drawLog(t *rapid.T) []*raft.Log {
 	var entries []*raft.Log
 	index := uint64(0)
 	for range rapid.IntRange(1, 40).Draw(t, "entries") {
+		var alone []Command // Each gets an entry of its own.
+		switch rapid.IntRange(0, 9).Draw(t, "before the writes") {
+		case 8:
+			alone = drawCrashLoop(t)
+		case 9:
+			alone = []Command{drawNodeStart(t)}
+		}
+		for _, c := range alone {
+			index++
+			entries = append(entries, entryOf(index, c))
+		}
+
 		index += uint64(rapid.IntRange(1, 3).Draw(t, "step"))
 		var writes []Write
 		for range rapid.IntRange(1, 4).Draw(t, "writes") {

@@ -3,6 +3,7 @@ package fsm
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
@@ -39,7 +40,7 @@ func FuzzCommands(f *testing.F) {
 
 // seedScripts returns random scripts. A new field changes what they do. If they then miss a rule, choose another seed.
 func seedScripts() [][]byte {
-	random, scripts := rand.NewChaCha8([32]byte{2}), make([][]byte, 192)
+	random, scripts := rand.NewChaCha8([32]byte{3}), make([][]byte, 192)
 	for n := range scripts {
 		scripts[n] = make([]byte, 64+n)
 		_, _ = random.Read(scripts[n])
@@ -52,21 +53,28 @@ func TestSeedsOfFuzzCommandsReachAllRulesAndTables(t *testing.T) {
 		t.Skip("with -short, FuzzCommands runs only some of the seeds")
 	}
 	testutil.SkipSlowWithRace(t)
-	rules, tables := map[history.Rule]bool{}, map[string]bool{}
+	found, tables := map[string]bool{}, map[string]bool{}
 	for _, script := range seedScripts() {
 		state := runScript(t, script, "text")
-		for _, transition := range state.History().Since(0) {
-			rules[transition.Cause.Rule] = true
-		}
+		addFeatures(found, state.History())
 		for table, content := range state.Tables() {
 			tables[table.Name] = tables[table.Name] || content.Hash() != codec.Hash{}
 		}
 	}
 	for rule := history.Rule(1); rule < history.NumRules; rule++ {
-		if !rules[rule] {
+		if !found[rule.String()] {
 			t.Errorf("no seed causes a transition with the rule %s", rule)
 		}
 	}
+	for _, record := range []history.Record{
+		new(history.Transition), new(history.PolicyChange), new(history.RolloutChange),
+		new(history.IncidentChange), new(history.Failover), new(history.ClusterChange),
+	} {
+		if !found[fmt.Sprintf("%T", record)] {
+			t.Errorf("no seed causes a %T", record)
+		}
+	}
+	wantIndexedFeatures(t, found)
 	for name, filled := range tables {
 		if !filled {
 			t.Errorf("no seed fills the table %s", name)
@@ -123,6 +131,7 @@ func (r *scriptRun) changeRollout() {
 	default:
 		action := RolloutAction(r.choose(int(numRolloutActions)))
 		decision := DecideRollout{Service: service, PolicyIndex: policy.ModifyIndex, Action: action}
+		decision.Reason.Code = pick(r, registry.RolloutReasonCodes()...)
 		r.propose(corrupted(r, decision, 4).Encode())
 	}
 }
@@ -138,8 +147,40 @@ func (r *scriptRun) recordIncidents() {
 	r.propose(corrupted(r, command, 4).Encode())
 }
 
+// crashLoop lets a process exit a few times. A snapshot may come between two runs.
+func (r *scriptRun) crashLoop() {
+	register := registerOp(pick(r, "a", "b"), "1", pick(r, "1", "2", "3"))
+	i := &register.Instance
+	i.Checks = pick(r, nil, []registry.Check{{Type: registry.CheckTCP}})
+	*i = i.Normalize()
+	exit := pick(r, registry.Exit{Status: 3}, registry.Exit{Signal: "SIGKILL"})
+	start := history.FailedStart{Service: i.Service, ID: i.ID, Version: i.Version(), Address: i.Address, Exit: exit}
+	registers := pick(r, true, true, false)
+	for range pick(r, 2, 3, 1) {
+		if registers {
+			r.propose(writeOf(register).Encode())
+			r.propose(writeOf(operation.Deregister{Service: i.Service, ID: i.ID, Exit: &exit}).Encode())
+		} else {
+			r.propose(corrupted(r, RecordFailedStart{Key: pick(r, "", "", "k1"), Start: start}, 4).Encode())
+		}
+		if r.choose(4) == 1 {
+			r.installSnapshot()
+		}
+	}
+}
+
+// changeCopy registers or deregisters the copy of an instance from another site.
+func (r *scriptRun) changeCopy() {
+	service, id := pick(r, "a", "a", "b"), pick(r, copyFromWest, copyFromWest, copyFromEast)
+	var op operation.Operation = operation.Deregister{Service: service, ID: id}
+	if _, err := r.leader.Catalog().State().Instance(service, id); err != nil {
+		op = registerOp(service, id, "1")
+	}
+	r.propose(writeOf(op).Encode())
+}
+
 func (r *scriptRun) step() {
-	switch r.choose(27) {
+	switch r.choose(31) {
 	default:
 		w := Write{Key: pick(r, "", "", "", "k1", "k2"), Term: pick[uint64](r, 0, 0, 0, 1)}
 		for range pick(r, 1, 1, 1, 1, 1, 1, 2, 0) {
@@ -174,6 +215,13 @@ func (r *scriptRun) step() {
 		r.changeRollout()
 	case 26:
 		r.recordIncidents()
+	case 27:
+		r.crashLoop()
+	case 28:
+		start := history.NodeStart{Node: pick(r, "n1", "n2"), Version: "0.1", At: pick[int64](r, 1, 2)}
+		r.propose(corrupted(r, RecordNodeStart{Start: start}, 4).Encode())
+	case 29, 30:
+		r.changeCopy()
 	case 23:
 		valid := writeOf(r.operation()).Encode()
 		changed := bytes.Clone(valid)
@@ -269,7 +317,7 @@ func (r *scriptRun) operation() operation.Operation {
 	if c := stored.Check("http"); c != nil && stored.Consul != nil {
 		lease.Check, lease.Index = c.Name, c.LeaseIndex
 	}
-	cause := operation.Cause{Evidence: "evidence", SeenBy: []string{"n1"}}
+	cause := operation.Cause{Period: 1e9, Since: operation.SinceElection, SeenBy: []string{"n1"}}
 	report := registry.Report{Status: pick(r, registry.Healthy, registry.Unhealthy, registry.Unknown), Output: "output"}
 	yes := pick(r, true, false)
 	kind := r.choose(9)
@@ -280,7 +328,7 @@ func (r *scriptRun) operation() operation.Operation {
 	case 0:
 		return corrupted(r, operation.Register{Instance: i, Again: yes}, 3)
 	case 1:
-		exit := []string{"", "status 3"}[len(r.script)%2]
+		exit := []*registry.Exit{nil, {Status: 3}}[len(r.script)%2]
 		return corrupted(r, operation.Deregister{Service: i.Service, ID: i.ID, Exit: exit}, 3)
 	case 2:
 		return corrupted(r,
@@ -302,8 +350,8 @@ func (r *scriptRun) operation() operation.Operation {
 			reason = registry.ReasonTimeout
 		}
 		return corrupted(r, operation.UpdateCheck{
-			Service: i.Service, ID: i.ID, Incarnation: stored.Incarnation, Check: "http", Report: report, Reason: reason,
-			Cause: cause,
+			Service: i.Service, ID: i.ID, Incarnation: stored.Incarnation, Check: "http", Report: report,
+			Reason: reason, Cause: cause,
 		}, 3)
 	}
 }
@@ -322,6 +370,8 @@ func corrupted[T any](r *scriptRun, value T, n int) T {
 		field.SetBool(!field.Bool())
 	case reflect.Int, reflect.Int64:
 		field.SetInt(pick[int64](r, 0, -1, 1, 65_536, math.MaxInt64, math.MinInt64))
+	case reflect.Uint8:
+		field.SetUint(pick[uint64](r, 0, 1, math.MaxUint8))
 	case reflect.Uint64:
 		field.SetUint(pick(r, 0, 1, r.index, math.MaxUint64))
 	case reflect.Map:
@@ -509,6 +559,8 @@ func FuzzDecodeCommand(f *testing.F) {
 	f.Add(PolicyChange{
 		Policy: registry.Policy{Service: "a", Split: registry.Split{"": 0, "2": 5}, Retries: new(0)},
 	}.Encode())
+	f.Add(failedStart("i1", registry.Exit{Signal: "SIGKILL"}).Encode())
+	f.Add(RecordNodeStart{Start: history.NodeStart{Node: "n1", Version: "0.1", At: 1, AfterCrash: true}}.Encode())
 	m := newMachine()
 	f.Add(m.EncodeResult(Result{Index: 1, Results: []operation.Result{{Instance: &register.Instance, Created: true}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {

@@ -22,10 +22,12 @@ func (t *txn) recordChanges(by codec.Client) {
 	origin := t.origin(by)
 	h := t.state.History()
 	nextBefore := h.Next()
-	for change := range t.registry.ChangesFrom(t.recorded) {
+	changes := t.registry.ChangesFrom(t.recorded)
+	for change := range changes {
 		h = t.machine.history.Record(h, origin, change)
 		t.recorded++
 	}
+	h = t.machine.history.RecordFailovers(h, origin, changes, t.registry.HealthyCopies)
 	if h.Next() != nextBefore { // Set allocates memory, so it is called only after a change.
 		store.Set(&t.state, h)
 	}
@@ -37,14 +39,9 @@ func (m *Machine) History(service, id string, upTo uint64) []*history.Transition
 	return m.history.OfInstance(m.current.Load().History(), service, id, upTo)
 }
 
-// Transitions returns transitions of all instances. The instances may have been deregistered.
-func (m *Machine) Transitions(q history.Query) history.List {
+// Records returns the records of the history that a query includes.
+func (m *Machine) Records(q history.Query) history.List {
 	return m.history.Select(m.current.Load().History(), q)
-}
-
-// Incidents returns the transitions of incidents; see [history.Index.Incidents].
-func (m *Machine) Incidents(q history.Query) []*history.Transition {
-	return m.history.Incidents(m.current.Load().History(), q)
 }
 
 // LatestIncidents returns the latest record of each service that has had an incident.

@@ -22,9 +22,13 @@ import (
 // historyLines returns the history of an instance, one line for each transition, the newest first.
 func historyLines(m *Machine, service, id string) (lines []string) {
 	for _, t := range m.History(service, id, m.Catalog().State().Index()) {
+		period := ""
+		if t.Cause.Period != 0 {
+			period = fmt.Sprint(t.Cause.Period, " since ", t.Cause.Since)
+		}
 		words := []string{
-			fmt.Sprintf("%d at %ds, term %d: %s to %s", t.Index, t.Time/1e9, t.Cause.Term, t.From, t.To),
-			t.Cause.Rule.String(), t.Cause.Check, t.Cause.Evidence, strings.Join(t.Cause.SeenBy, "+"),
+			fmt.Sprintf("%d at %ds, term %d: %s to %s", t.Index, t.Time/1e9, t.Term, t.From, t.To),
+			t.Cause.Rule.String(), t.Cause.Check, t.Cause.Host, t.Cause.Text, period, strings.Join(t.Cause.SeenBy, "+"),
 		}
 		words = slices.DeleteFunc(words, func(word string) bool { return word == "" })
 		lines = append(lines, strings.Join(words, ", "))
@@ -57,7 +61,7 @@ func TestHistoryOfAnInstance(t *testing.T) {
 	lease := func(index uint64) operation.LeaseName {
 		return operation.LeaseName{Service: "orders", ID: "i1", Index: index}
 	}
-	late := operation.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n1", "n2"}}
+	late := operation.Cause{Period: 3e9, Since: operation.SinceElection, SeenBy: []string{"n1", "n2"}}
 	for n, op := range []operation.Operation{
 		register, // 1
 		reportOp("i1", "http", registry.Healthy, "200 OK"),
@@ -83,9 +87,9 @@ func TestHistoryOfAnInstance(t *testing.T) {
 		"15 at 15s, term 1: healthy to absent, deregistered",
 		"14 at 14s, term 1: absent to healthy, registered",
 		"13 at 13s, term 1: unhealthy to absent, lease_reaped",
-		"12 at 12s, term 1: healthy to unhealthy, lease_expired, no heartbeat for 3s, n1+n2",
+		"12 at 12s, term 1: healthy to unhealthy, lease_expired, 3s since election, n1+n2",
 		"11 at 11s, term 1: unhealthy to healthy, lease_revived, n3",
-		"10 at 10s, term 1: healthy to unhealthy, lease_expired, no heartbeat for 3s, n1+n2",
+		"10 at 10s, term 1: healthy to unhealthy, lease_expired, 3s since election, n1+n2",
 		"8 at 8s, term 1: unhealthy to healthy, reported",
 		"7 at 7s, term 1: maintenance to unhealthy, maintenance",
 		"5 at 5s, term 1: healthy to maintenance, maintenance, deploy",
@@ -104,13 +108,13 @@ func TestHistoryOfAnInstance(t *testing.T) {
 	wantConsistent(t, m)
 }
 
-func TestEvidenceIsTruncatedBetweenCharacters(t *testing.T) {
+func TestOutputIsTruncatedBetweenCharacters(t *testing.T) {
 	m := newMachine()
 	mustApply(t, m, entryOf(1, writeOf(registerOp("orders", "i1", "1"))))
 	mustApply(t, m, entryOf(2, writeOf(reportOp("i1", "", registry.Unhealthy, "x"+strings.Repeat("é", 500)))))
-	evidence := m.History("orders", "i1", 2)[0].Cause.Evidence
-	if want := "x" + strings.Repeat("é", (history.MaxEvidenceBytes-1)/2); evidence != want {
-		t.Errorf("%d bytes: %q; want the whole characters within the limit", len(evidence), evidence)
+	text := m.History("orders", "i1", 2)[0].Cause.Text
+	if want := "x" + strings.Repeat("é", (history.MaxTextBytes-1)/2); text != want {
+		t.Errorf("%d bytes: %q; want the whole characters within the limit", len(text), text)
 	}
 }
 
@@ -150,9 +154,8 @@ func TestHistoryIsTheSameOnAllNodes(t *testing.T) {
 			before := whole.Catalog().State()
 			whole.Apply(entry)
 			after := whole.Catalog().State()
-			for _, service := range []string{"orders", "payments", "search"} {
-				for n := range 4 {
-					id := fmt.Sprint("i", n+1)
+			for _, service := range drawnServices {
+				for _, id := range drawnIDs {
 					was, _ := before.Instance(service, id)
 					is, _ := after.Instance(service, id)
 					ends := fmt.Sprint(history.ConditionOf(was), "-", history.ConditionOf(is))
@@ -177,17 +180,70 @@ func TestHistoryIsTheSameOnAllNodes(t *testing.T) {
 		if whole.State().Hash() != late.State().Hash() || !bytes.Equal(stateBytes(t, whole), stateBytes(t, late)) {
 			t.Fatal("the states differ")
 		}
-		for _, service := range []string{"orders", "payments", "search"} {
-			for n := range 4 {
-				id := fmt.Sprint("i", n+1)
+		for _, service := range drawnServices {
+			for _, id := range drawnIDs {
 				if diff := cmp.Diff(historyLines(whole, service, id), historyLines(late, service, id)); diff != "" {
 					t.Fatalf("of %s %s (-always there +later):\n%s", service, id, diff)
 				}
-				wantSteps(t, whole.History(service, id, 1e9), want[service+id])
+				if transitions := whole.History(service, id, 1e9); !slices.ContainsFunc(transitions, hasReplacedSteps) {
+					wantSteps(t, transitions, want[service+id])
+				}
 			}
 		}
 		wantConsistent(t, late)
 	})
+}
+
+// hasReplacedSteps reports whether a transition stands for a crash loop of a registered instance.
+func hasReplacedSteps(t *history.Transition) bool { return t.From != t.To && isCrashLoop(t) }
+
+func isCrashLoop(t *history.Transition) bool { return t.Cause.Exit != nil && t.Cause.Exit.Count > 1 }
+
+// addFeatures notes which types of records, rules and special cases a history has.
+func addFeatures(found map[string]bool, h history.History) {
+	for _, record := range h.Since(0) {
+		found[fmt.Sprintf("%T", record)] = true
+		switch r := record.(type) {
+		case *history.Transition:
+			found[r.Cause.Rule.String()] = true
+			if r.Cause.NewVersion {
+				found["new version"] = true
+			}
+			if isCrashLoop(r) {
+				found[fmt.Sprintf("loop of %s, registered: %t", r.Cause.Rule, r.From != r.To)] = true
+			}
+		case *history.Failover:
+			found[fmt.Sprint("failover ended: ", r.Ended)] = true
+		case *history.ClusterChange:
+			found["cluster "+r.Action.String()] = true
+		}
+	}
+}
+
+// wantIndexedFeatures expects the records that depend on the index of the history. A node that has loaded a snapshot
+// could get these wrong.
+func wantIndexedFeatures(t *testing.T, found map[string]bool) {
+	t.Helper()
+	for _, feature := range []string{
+		"new version", "failover ended: false", "failover ended: true", "cluster node_started",
+		"loop of exited, registered: true",
+		"loop of start_failed, registered: true",
+		"loop of start_failed, registered: false",
+	} {
+		if !found[feature] {
+			t.Errorf("no history has %q", feature)
+		}
+	}
+}
+
+func TestDrawnLogsReachTheRecordsThatDependOnTheIndex(t *testing.T) {
+	found := map[string]bool{}
+	for seed := range 100 {
+		m := newMachine()
+		m.ApplyBatch(rapid.Custom(drawLog).Example(seed))
+		addFeatures(found, m.State().History())
+	}
+	wantIndexedFeatures(t, found)
 }
 
 // wantSteps compares a history with the states after each entry. An entry may contain several transitions.
@@ -235,8 +291,8 @@ func TestRestoreIsInHistory(t *testing.T) {
 		got := ""
 		if newest.Index == index {
 			got = fmt.Sprintf("%s to %s, %s", newest.From, newest.To, newest.Cause.Rule)
-			if newest.Cause.By.Address != "10.0.0.7" || newest.Time != time.Unix(int64(index), 0).UnixNano() {
-				t.Errorf("%s: by %v at %d; want the client and the time of the commit", id, newest.Cause.By,
+			if newest.By.Address != "10.0.0.7" || newest.Time != time.Unix(int64(index), 0).UnixNano() {
+				t.Errorf("%s: by %v at %d; want the client and the time of the commit", id, newest.By,
 					newest.Time)
 			}
 		}
@@ -251,7 +307,8 @@ func TestRestoreIsInHistory(t *testing.T) {
 func changesOf(m *Machine, id string) (changes []string) {
 	for _, t := range m.History("orders", id, m.Catalog().State().Index()) {
 		for _, c := range t.Cause.Changes {
-			changes = append(changes, fmt.Sprintf("%s %s-%s", c.Field, c.Old, c.New))
+			path := strings.TrimSuffix(string(c.Field)+"."+c.Key, ".")
+			changes = append(changes, fmt.Sprintf("%s %v-%v", path, c.Old, c.New))
 		}
 	}
 	return changes
@@ -285,8 +342,8 @@ func TestHistoryHasUpdates(t *testing.T) {
 		t.Errorf("(-want +got):\n%s", diff)
 	}
 	for _, tr := range m.History("orders", "i1", 7) {
-		if tr.Cause.By != by {
-			t.Errorf("transition %d is by %v; want the client of the write", tr.Index, tr.Cause.By)
+		if tr.By == nil || *tr.By != by {
+			t.Errorf("transition %d is by %v; want the client of the write", tr.Index, tr.By)
 		}
 	}
 	if got := m.TransitionCount(history.ConditionHealthy, history.RuleRegistered); got != 2 {
@@ -357,10 +414,10 @@ func TestTransitions(t *testing.T) {
 			if test.query.UpTo == 0 {
 				test.query.UpTo = 100
 			}
-			list := m.Transitions(test.query)
+			list := m.Records(test.query)
 			var got []uint64
-			for _, tr := range list.Transitions {
-				got = append(got, tr.Index)
+			for _, tr := range list.Records {
+				got = append(got, tr.Head().Index)
 			}
 			if fmt.Sprint(got) != test.want || list.More != test.more || !list.CompleteSince.IsZero() {
 				t.Errorf("got %v, %+v; want %s, More %t and a complete history", got, list, test.want, test.more)
@@ -381,7 +438,7 @@ func TestTransitionsTellWhenHistoryBegins(t *testing.T) {
 	check := func(q history.Query, want int64) {
 		t.Helper()
 		q.Limit, q.UpTo = 10, 1e9
-		got := m.Transitions(q).CompleteSince
+		got := m.Records(q).CompleteSince
 		if (want == 0 && !got.IsZero()) || (want != 0 && got.Unix() != want) {
 			t.Errorf("%+v: the history begins at %d, want %d", q, got.Unix(), want)
 		}
@@ -421,8 +478,8 @@ func TestHistoryDuringWrites(t *testing.T) {
 
 func TestTransitionsOfSeveralServices(t *testing.T) {
 	m := populated(t, 1, 25)
-	list := m.Transitions(history.Query{Services: []string{"service-00000", "service-00002"}, UpTo: 25, Limit: 100})
-	if len(list.Transitions) != 15 {
-		t.Errorf("got %d transitions, want 15", len(list.Transitions))
+	list := m.Records(history.Query{Services: []string{"service-00000", "service-00002"}, UpTo: 25, Limit: 100})
+	if len(list.Records) != 15 {
+		t.Errorf("got %d transitions, want 15", len(list.Records))
 	}
 }

@@ -64,8 +64,8 @@ func TestInstancesFollowTheMaintenanceOfTheirHostAtItsIndex(t *testing.T) {
 	wantHostMaintenances(t, m)
 	got := historyLines(m, "a", "1")
 	for _, want := range []string{
-		"2 at 2s, term 1: healthy to maintenance, maintenance, host 10.0.0.1: kernel",
-		"5 at 5s, term 1: maintenance to healthy, maintenance, host 10.0.0.1",
+		"2 at 2s, term 1: healthy to maintenance, maintenance, 10.0.0.1, kernel",
+		"5 at 5s, term 1: maintenance to healthy, maintenance, 10.0.0.1",
 	} {
 		if !slices.Contains(got, want) {
 			t.Errorf("got the history %q, want the line %q", got, want)

@@ -207,8 +207,9 @@ type txn struct {
 	replaced bool      // a restore has replaced the state
 	recorded int       // how many of the changes in registry were passed to the history
 
-	// incidents has the services with new records of incidents. Readers of the history wait for them.
-	incidents []string
+	// onlyInHistory has the services, or "" for the cluster, that have new records although they have
+	// not changed. Readers of the history wait for them.
+	onlyInHistory []string
 }
 
 func (m *Machine) newTxn() *txn {
@@ -257,7 +258,7 @@ func (t *txn) publish() {
 		return
 	}
 	m.current.Store(&next)
-	m.catalog.Publish(next.Registry, append(t.registry.Changed(), t.incidents...))
+	m.catalog.Publish(next.Registry, append(t.registry.Changed(), t.onlyInHistory...))
 	for _, o := range m.observers {
 		o.Applied(t.registry.ChangesFrom(0))
 	}

@@ -432,7 +432,7 @@ func TestRetainedMaintenanceIsTheSameOnAllNodes(t *testing.T) {
 		ops = append(ops, registerOp("orders", id, "1"), on, operation.Deregister{Service: "orders", ID: id})
 	}
 	for n, op := range append(ops, operation.SetMaintenance{Service: "orders", ID: "i2"}) {
-		entry := entryOf(uint64(n + 1))
+		entry := entryOf[Write](uint64(n + 1))
 		entry.Data = leader.EncodeEntry(1, "leader", [][]byte{writeOf(op).Encode()})
 		mustApply(t, leader, entry)
 		file, state := load() // The follower restarts before each entry.

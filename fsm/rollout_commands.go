@@ -153,7 +153,7 @@ type DecideRollout struct {
 	PolicyIndex uint64
 
 	Action       RolloutAction
-	Reason       string // stored only if the rollout ends
+	Reason       registry.RolloutReason // stored only if the rollout ends
 	Canary, Rest registry.RolloutFigures
 }
 
@@ -167,13 +167,7 @@ func (DecideRollout) MinVersion() int { return 1 }
 func (DecideRollout) Idempotent() bool { return false }
 
 // Validate implements [Command].
-func (d DecideRollout) Validate() error {
-	const maxReasonBytes = 1 << 10
-	if len(d.Reason) > maxReasonBytes {
-		return &registry.InvalidError{Field: "reason", Reason: "is too long"}
-	}
-	return nil
-}
+func (d DecideRollout) Validate() error { return d.Reason.Validate() }
 
 // Encode implements [Command].
 func (d DecideRollout) Encode() []byte {
@@ -184,7 +178,7 @@ func (d *DecideRollout) fields(c *codec.Coder) {
 	codec.String(c, 1, "service", &d.Service)
 	codec.Number(c, 2, "policy_index", &d.PolicyIndex)
 	codec.Enum(c, 3, "action", &d.Action, numRolloutActions)
-	codec.String(c, 4, "reason", &d.Reason)
+	codec.RolloutReason(c, 4, "reason", &d.Reason)
 	codec.RolloutFigures(c, 5, "canary", &d.Canary)
 	codec.RolloutFigures(c, 6, "rest", &d.Rest)
 }

@@ -22,8 +22,7 @@ const (
 	maxRejected = 7
 )
 
-// rolloutEdit takes the rollout of a service from one state to the next. The reasons that it writes
-// are a part of the replicated state, so they must not change.
+// rolloutEdit takes the rollout of a service from one state to the next.
 type rolloutEdit struct {
 	service  string
 	at       registry.Revision
@@ -97,9 +96,9 @@ func (e *rolloutEdit) start(s StartRollout) error {
 
 	switch {
 	case isServing && len(others) == 0:
-		e.promote("no other running version has a share")
+		e.promote(registry.RolloutReason{Code: registry.VerdictOnlyVersion})
 	case isHealthy:
-		e.proceed("")
+		e.proceed(registry.RolloutReason{})
 	}
 	return nil
 }
@@ -138,7 +137,6 @@ func (e *rolloutEdit) newRollout(s StartRollout) *registry.Rollout {
 	r.ID = e.at.Index
 	r.RolloutSettings = s.Settings
 	r.StartedAt = e.at.Time
-	r.StartedBy = s.By.Name()
 	if previous := e.rollout; previous != nil {
 		previous.Forget(s.Version)
 		r.PreviousID = previous.ID
@@ -207,13 +205,13 @@ func (e *rolloutEdit) decide(d DecideRollout) error {
 }
 
 // proceed begins the next step of a healthy version, or promotes it after the last one.
-func (e *rolloutEdit) proceed(reasonToPromote string) {
+func (e *rolloutEdit) proceed(reasonToPromote registry.RolloutReason) {
 	r := e.rollout
 	plan := r.Plan()
 	isFirstDeploy := r.State == registry.RolloutWaiting && len(e.versions) == 1
 	switch {
 	case isFirstDeploy:
-		e.promote("no other version is registered")
+		e.promote(registry.RolloutReason{Code: registry.VerdictFirstVersion})
 	case r.Step == len(plan):
 		e.promote(reasonToPromote)
 	default:
@@ -232,9 +230,9 @@ func percentOf(percent, share float64) float64 {
 	return hundredths / 100
 }
 
-func (e *rolloutEdit) promote(reason string) {
-	if err := e.checkVersions(); err != nil {
-		e.reject(registry.RolloutUndecided, err.Error())
+func (e *rolloutEdit) promote(reason registry.RolloutReason) {
+	if e.checkVersions() != nil {
+		e.reject(registry.RolloutUndecided, registry.RolloutReason{Code: registry.VerdictTooManyVersions})
 		return
 	}
 	e.rollout.Replaced = e.rest()
@@ -243,7 +241,7 @@ func (e *rolloutEdit) promote(reason string) {
 }
 
 // reject gives the version 0, and returns the calls to the versions that it may have replaced.
-func (e *rolloutEdit) reject(state registry.RolloutState, reason string) {
+func (e *rolloutEdit) reject(state registry.RolloutState, reason registry.RolloutReason) {
 	r := e.rollout
 	delete(e.manual, r.Version)
 	r.Share = 0
@@ -252,7 +250,7 @@ func (e *rolloutEdit) reject(state registry.RolloutState, reason string) {
 	e.end(state, reason)
 }
 
-func (e *rolloutEdit) end(state registry.RolloutState, reason string) {
+func (e *rolloutEdit) end(state registry.RolloutState, reason registry.RolloutReason) {
 	e.rollout.State = state
 	e.rollout.Reason = reason
 	e.rollout.Since = e.at.Time
@@ -274,7 +272,7 @@ func (e *rolloutEdit) abort(a AbortRollout) error {
 		return fmt.Errorf("%w: the rollout of %s %s has ended, and no version that it has replaced still runs; "+
 			"start the old version first", fault.ErrConflict, e.service, r.Version)
 	}
-	e.reject(registry.RolloutRolledBack, "aborted by "+a.By.Name())
+	e.reject(registry.RolloutRolledBack, registry.RolloutReason{Code: registry.VerdictAborted})
 	return nil
 }
 

@@ -30,11 +30,16 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 		"too many operations": tooMany.Encode(),
 		"a repeated target":   writeOf(op, op).Encode(),
 		"a long key":          Write{Key: huge, Operations: one}.Encode(),
-		"a long client":       Write{By: codec.Client{Identity: huge}, Operations: one}.Encode(),
+		"a long client":       Write{By: codec.Client{Name: huge}, Operations: one}.Encode(),
 		"a control character": Write{By: codec.Client{Address: "\x1b[2J"}, Operations: one}.Encode(),
-		"evidence that is not UTF-8": writeOf(
-			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{Evidence: strings.Repeat("\x80", 257)}}).
-			Encode(),
+		"a long token ID":     Write{By: codec.Client{TokenID: huge}, Operations: one}.Encode(),
+		"a node that is not UTF-8": writeOf(
+			operation.ExpireLease{LeaseName: lease, Cause: operation.Cause{SeenBy: []string{"\x80"}}}).Encode(),
+		"an impossible exit": writeOf(
+			operation.Deregister{Service: "a", ID: "1", Exit: &registry.Exit{Status: 256}}).Encode(),
+		"an unknown verdict": DecideRollout{
+			Service: "a", Reason: registry.RolloutReason{Code: "it failed"},
+		}.Encode(),
 		"a restore by a client that is not UTF-8": commit(codec.Client{UserAgent: "\x80"}),
 		"a header after the command": codec.Append(writeOf(op).Encode(),
 			(&logEntry{proposedAt: 1}).header),
@@ -47,7 +52,7 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 	}
 	// These are the longest strings of package node.
 	by := codec.Client{
-		Address: strings.Repeat("f", 64), UserAgent: escaped[:100], Identity: "operator " + escaped[:100],
+		Address: strings.Repeat("f", 64), UserAgent: escaped[:100], Name: escaped[:100], TokenID: huge[:16],
 	}
 	key := huge[:api.MaxIdempotencyKey] + " of token " + huge[:registry.MaxNameBytes]
 	for _, command := range [][]byte{commit(by), Write{Key: key, By: by, Operations: one}.Encode()} {

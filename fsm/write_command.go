@@ -98,7 +98,7 @@ func (w Write) apply(t *txn) (Result, error) {
 		return t.repeat(record, w)
 	}
 
-	t.registry.SetClient(cmp.Or(w.By.Identity, w.By.Address))
+	t.registry.SetClient(cmp.Or(w.By.TokenID, w.By.Name, w.By.Address))
 	results, err := t.registry.Apply(t.entry.index, w.Operations...)
 	if w.Key != "" {
 		t.remember(w.Key, requestHash(w), results, err)

@@ -1,6 +1,7 @@
 package http
 
 import (
+	"fmt"
 	"maps"
 	"os"
 	"reflect"
@@ -17,6 +18,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -67,9 +69,13 @@ func wantDocumented(t *testing.T, what string, documented, actual []string) {
 	}
 }
 
-// findInAPI returns the first group of each match in a file of package api. Go can't list constants otherwise.
-func findInAPI(t *testing.T, file, pattern string) (found []string) {
-	source, err := os.ReadFile("../api/" + file)
+func findInAPI(t *testing.T, file, pattern string) []string {
+	return findInSource(t, "../api/"+file, pattern)
+}
+
+// findInSource returns the first group of each match in a file. Go can't list constants otherwise.
+func findInSource(t *testing.T, file, pattern string) (found []string) {
+	source, err := os.ReadFile(file)
 	for _, match := range regexp.MustCompile(pattern).FindAllSubmatch(source, -1) {
 		found = append(found, string(match[1]))
 	}
@@ -133,15 +139,7 @@ func TestOpenAPIHasTheQueryParameters(t *testing.T) {
 func TestOpenAPIHasTheEnumerations(t *testing.T) {
 	schemas := readOpenAPI(t).Components.Schemas
 	wantDocumented(t, "error codes", schemas["ErrorCode"].Enum, findInAPI(t, "error_codes.go", `Code += "(.+?)"`))
-	var rules, conditions, events []string
-	for rule := history.RuleRegistered; rule < history.NumRules; rule++ {
-		rules = append(rules, rule.String())
-	}
-	wantDocumented(t, "rules", schemas["Cause"].Properties["rule"].Enum, rules)
-	for condition := range history.NumConditions {
-		conditions = append(conditions, condition.String())
-	}
-	wantDocumented(t, "conditions", schemas["Condition"].Enum, conditions)
+	var events []string
 	for name := range schemas {
 		event, ok := strings.CutSuffix(name, "Event")
 		if ok && !slices.Contains([]string{"Watch", "Cluster", "History"}, event) {
@@ -149,6 +147,36 @@ func TestOpenAPIHasTheEnumerations(t *testing.T) {
 		}
 	}
 	wantDocumented(t, "events", events, findInAPI(t, "watch_events.go", `EventType += "(.+?)"`))
+}
+
+func TestOpenAPIHasTheEnumerationsOfTheHistory(t *testing.T) {
+	schemas := readOpenAPI(t).Components.Schemas
+	wantDocumented(t, "conditions", schemas["Condition"].Enum, codes(0, history.NumConditions))
+	var reasons []string
+	for _, code := range registry.RolloutReasonCodes() {
+		reasons = append(reasons, string(code))
+	}
+	for place, actual := range map[string][]string{
+		"Transition.kind":      findInAPI(t, "history_types.go", `TransitionKind += "(.+?)"`),
+		"HistoryEvent.kind":    findInAPI(t, "history_types.go", `HistoryKind += "(.+?)"`),
+		"InstanceChange.rule":  codes(history.RuleRegistered, history.NumRules),
+		"InstanceChange.since": codes(0, operation.NumPeriodStarts),
+		"FieldChange.field":    findInSource(t, "../store/history/field_changes.go", `Field += "(.+?)"`),
+		"RolloutChange.stage":  codes(history.StageStarted, history.NumStages),
+		"RolloutReason.code":   reasons,
+		"ClusterChange.action": codes(history.ActionNodeStarted, history.NumClusterActions),
+	} {
+		schema, field, _ := strings.Cut(place, ".")
+		wantDocumented(t, "values of "+place, schemas[schema].Properties[field].Enum, actual)
+	}
+}
+
+// codes returns the names of the constants from first up to, but not including, end.
+func codes[T ~uint8](first, end T) (names []string) {
+	for value := first; value < end; value++ {
+		names = append(names, fmt.Sprint(value))
+	}
+	return names
 }
 
 // Real responses show only some of the optional fields. The types have all.
@@ -168,6 +196,7 @@ func TestEveryFieldIsInOpenAPI(t *testing.T) {
 		api.TokenList{}, api.MaintenanceRequest{}, api.HostMaintenanceResponse{}, api.PolicyList{},
 		api.PolicyResponse{}, api.RolloutRequest{}, api.Rollout{},
 		api.CertificateRequest{}, auth.IssuedCertificate{}, api.ServiceAccess{},
+		api.FailedStart{}, api.FailedStartResponse{},
 	} {
 		c.compareNamed(reflect.TypeOf(body).Name(), reflect.TypeOf(body))
 	}

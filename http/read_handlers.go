@@ -152,12 +152,7 @@ func (h *handler) historyEvents(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	// ClusterEventsFor waits for another node, so it runs outside the CPU limit of computeResponse.
-	cluster, err := view.ClusterEventsFor(r.Context(), query)
-	if err != nil {
-		return err
-	}
-	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.HistoryEvents(query, cluster) })
+	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.HistoryEvents(query) })
 }
 
 // historyQuery takes the parameters that select a part of the history.

@@ -187,21 +187,28 @@ func TestHistory(t *testing.T) {
 		f.call("PUT", instance1+"/health", `{"check": "http", "status": "healthy"}`).wantStatus(200)
 		f.apply(operation.ExpireLease{
 			LeaseName: operation.LeaseName{Service: "payments", ID: "payments-1", Index: 1},
-			Cause:     operation.Cause{Evidence: "no heartbeat for 3s", SeenBy: []string{"n2"}},
+			Cause:     operation.Cause{Period: registry.Duration(3 * time.Second), SeenBy: []string{"n2"}},
 		})
-		const name = `{"service":"payments","id":"payments-1","address":"127.0.0.1","index":`
-		const at = `,"time":"2000-01-01T00:00:00.123456789Z",`
+		const later = "00.123456789"
+		transition := func(index int, seconds, message, change string) string {
+			const format = `{"kind":"instance","service":"payments","index":%d,"term":1,` +
+				`"time":"2000-01-01T00:00:%sZ","message":"payments: payments-1 %s",` +
+				`"instance":{"id":"payments-1","address":"127.0.0.1",%s}}`
+			return fmt.Sprintf(format, index, seconds, message, change)
+		}
+		want := []string{
+			transition(4, later, "stopped sending heartbeats (no heartbeat for 3s)",
+				`"from":"healthy","to":"unhealthy","rule":"lease_expired",`+
+					`"seen_by":["n2"],"period":"3s","since":"heartbeat"`),
+			transition(3, later, "turned healthy (http)",
+				`"from":"unhealthy","to":"healthy","rule":"reported","check":"http"`),
+			transition(2, later, "turned unhealthy (http: refused)",
+				`"from":"unknown","to":"unhealthy","rule":"reported","check":"http","output":"refused"`),
+			transition(1, "00", "started", `"from":"absent","to":"unknown","rule":"registered"`),
+		}
 		r := f.get(path).wantStatus(200)
 		r.wantHeader(api.HeaderIndex, "4")
-		r.wantBody(`{"transitions":[` +
-			name + `4` + at + `"from":"healthy","to":"unhealthy",` +
-			`"cause":{"rule":"lease_expired","evidence":"no heartbeat for 3s","seen_by":["n2"],"term":1}},` +
-			name + `3` + at + `"from":"unhealthy","to":"healthy","cause":{"rule":"reported","evidence":"http",` +
-			`"seen_by":[],"term":1}},` +
-			name + `2` + at + `"from":"unknown","to":"unhealthy","cause":{"rule":"reported","evidence":"http: ` +
-			`refused","seen_by":[],"term":1}},` +
-			name + `1,"time":"2000-01-01T00:00:00Z","from":"absent","to":"unknown",` +
-			`"cause":{"rule":"registered","evidence":"","seen_by":[],"term":1}}]}`)
+		r.wantBody(`{"transitions":[` + strings.Join(want, ",") + `]}`)
 
 		f.get(path + "?min_index=9&wait=1ms").wantProblem(api.CodeIndexNotReached)
 		f.get(path + "?max_stale=1ms").wantProblem(api.CodeTooStale)
@@ -225,11 +232,12 @@ func TestTransitions(t *testing.T) {
 		r.Header.Set("User-Agent", "deploy")
 		f.serve(r).wantStatus(200)
 		f.get("/v1/transitions?consistency=linearizable&limit=1").wantStatus(200).wantBody(
-			`{"index":2,"transitions":[{"service":"payments","id":"payments-1","address":"10.0.0.7","index":2,` +
-				`"time":"2000-01-01T00:00:00Z",` +
-				`"from":"healthy","to":"unknown","cause":{"rule":"registered","evidence":"port 8080 → 81, ` +
-				`zone \"\" → a, checks",` +
-				`"by":{"address":"192.0.2.1","user_agent":"deploy"},"seen_by":[],"term":1}}],"more":true}`)
+			`{"index":2,"transitions":[{"kind":"instance","service":"payments","index":2,"term":1,` +
+				`"time":"2000-01-01T00:00:00Z","by":{"address":"192.0.2.1","user_agent":"deploy"},` +
+				`"message":"payments: payments-1 changed the port from 8080 to 81, the zone to a and the checks",` +
+				`"instance":{"id":"payments-1","address":"10.0.0.7","from":"healthy","to":"unknown",` +
+				`"rule":"registered","changes":[{"field":"port","old":8080,"new":81},{"field":"zone","new":"a"},` +
+				`{"field":"checks"}]}}],"more":true}`)
 		f.get("/v1/transitions?max_stale=1ms").wantProblem(api.CodeTooStale)
 
 		for range 60 { // An instance keeps 100 transitions.

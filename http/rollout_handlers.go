@@ -20,7 +20,7 @@ func (h *handler) getRollout(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) startRollout(w *response, r *nethttp.Request) error {
-	service, key, err := parseRolloutChange(r)
+	service, key, err := parseServiceChange(r)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (h *handler) startRollout(w *response, r *nethttp.Request) error {
 }
 
 func (h *handler) abortRollout(w *response, r *nethttp.Request) error {
-	service, key, err := parseRolloutChange(r)
+	service, key, err := parseServiceChange(r)
 	if err != nil {
 		return err
 	}
@@ -53,8 +53,8 @@ func (h *handler) abortRollout(w *response, r *nethttp.Request) error {
 	return w.respond(rollout, err)
 }
 
-// parseRolloutChange returns the service and the idempotency key of a request.
-func parseRolloutChange(r *nethttp.Request) (service, key string, err error) {
+// parseServiceChange returns the service and the idempotency key of a request.
+func parseServiceChange(r *nethttp.Request) (service, key string, err error) {
 	if err := refuseHeaders(r, ifMatch, ifNoneMatch); err != nil {
 		return "", "", err
 	}

@@ -66,6 +66,7 @@ func (h *handler) routes() []route {
 		{"register_as", put, instance, maxBody, h.putInstance},
 		{"instance", get, instance, maxBody, h.getInstance},
 		{"deregister", del, instance, maxBody, h.deleteInstance},
+		{"failed_start", post, service + "/failed-starts", maxBody, noParams(h.postFailedStart)},
 		{"report_health", put, instance + "/health", maxBody, noParams(h.reportHealth)},
 		{"set_maintenance", put, instance + "/maintenance", maxBody, noParams(h.setMaintenance)},
 		{"host_maintenance", put, api.PathHosts + "/{host}/maintenance", maxBody, h.setHostMaintenance},

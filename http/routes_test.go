@@ -111,6 +111,7 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
 		"set_maintenance": `{"enabled": true}`, "batch": batchBody(register2),
 		"host_maintenance": `{"enabled": true}`, "set_policy": "{}", "start_rollout": `{"version": "2"}`,
+		"failed_start":     failedStartBody,
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
 	}

@@ -60,7 +60,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"calls": readPayments, "call_series": readPayments, "transitions": readPayments, "history_events": readPayments,
 		"prometheus_targets": readPayments,
 		"register":           writePayments, "register_as": writePayments, "deregister": writePayments,
-		"report_health":   writePayments,
+		"report_health": writePayments, "failed_start": writePayments,
 		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments,
 		"batch":  writePayments,
 		"policy": readPayments, "rollout": readPayments, "set_policy": writePayments,
@@ -100,6 +100,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 		"host_maintenance": `{"enabled": true}`, "set_policy": "{}", "start_rollout": `{"version": "2"}`,
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,
+		"failed_start":     failedStartBody,
 		"certificate":      certificateRequest(t, "payments"),
 		"create_token":     `{"name": "new", "permissions": {"metrics": true}}`,
 	}
@@ -427,7 +428,8 @@ func TestCreateUseAndRevokeAToken(t *testing.T) {
 		`{"read":["ord*","payments","web"],"write":["payments"],` +
 		`"checks":false,"metrics":false,"backup":false,"operator":false}}`)
 	f.call("PUT", instance1, minimalInstance, shop).wantStatus(201)
-	if by := decode[api.History](f.get(instance1+"/history", shop)).Transitions[0].Cause.By; by.Identity != identity {
+	by := decode[api.History](f.get(instance1+"/history", shop)).Transitions[0].By
+	if by.Token != "shop" || by.TokenID != created.ID || by.Operator != "" {
 		t.Errorf("the history names %+v, want %s", by, identity)
 	}
 	list, snapshot := f.get(api.PathTokens, admin), f.get(api.PathSnapshot, admin)

@@ -650,7 +650,7 @@ func TestWatchSendsTransitionsBeforeTheID(t *testing.T) {
 		defer resumed.close()
 		var list api.TransitionList
 		if err := json.Unmarshal([]byte(resumed.next().data), &list); err != nil || len(list.Transitions) != 1 ||
-			list.Transitions[0].ID != "p2" {
+			list.Transitions[0].Instance.ID != "p2" {
 			t.Errorf("got %+v, %v, want only the transition of p2", list, err)
 		}
 		resumed.want("delta 3")

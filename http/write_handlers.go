@@ -2,6 +2,7 @@ package http
 
 import (
 	nethttp "net/http"
+	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -107,7 +108,7 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	}
 	p := newParams(r)
 	registrationID, _ := p.text(api.ParamRegistrationID)
-	exit, _ := p.text(api.ParamExit)
+	exit := p.exit()
 	timeout := p.drain()
 	if err := p.err(); err != nil {
 		return err
@@ -123,6 +124,41 @@ func (h *handler) deleteInstance(w *response, r *nethttp.Request) error {
 	op := operation.Deregister{Service: service, ID: id, If: condition, RegistrationID: registrationID, Exit: exit}
 	written, err := h.write(w, r, timeout, op)
 	return w.respond(api.DeregisterResponse{Index: written.Index, DrainResult: written.Drain}, err)
+}
+
+// exit takes the parameters that say how a process has ended. It returns nil if there are none.
+func (p *params) exit() *registry.Exit {
+	status, hasStatus := p.text(api.ParamExitStatus)
+	signal, hasSignal := p.text(api.ParamExitSignal)
+	switch {
+	case hasStatus && hasSignal:
+		p.fail(api.ParamExitSignal, "can't be combined with %s", api.ParamExitStatus)
+	case hasSignal && signal == "":
+		p.fail(api.ParamExitSignal, "must be the name of a signal, such as SIGKILL")
+	case hasSignal:
+		return &registry.Exit{Signal: signal}
+	case hasStatus:
+		number, err := strconv.ParseUint(status, 10, 8)
+		if err != nil {
+			p.fail(api.ParamExitStatus, "must be a number from 0 to 255, not %.32q", status)
+		}
+		return &registry.Exit{Status: int(number)}
+	}
+	return nil
+}
+
+func (h *handler) postFailedStart(w *response, r *nethttp.Request) error {
+	service, key, err := parseServiceChange(r)
+	if err != nil {
+		return err
+	}
+	var body api.FailedStart
+	if err := h.decodeBody(w, r, &body); err != nil {
+		return err
+	}
+	index, err := h.node.RecordFailedStart(r.Context(), w.caller, key, service, body)
+	w.setIndexOfChange(index, err)
+	return w.respond(api.FailedStartResponse{Index: index}, err)
 }
 
 func (h *handler) reportHealth(w *response, r *nethttp.Request) error {

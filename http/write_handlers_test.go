@@ -63,10 +63,10 @@ func TestWritesNameTheirClient(t *testing.T) {
 		r.RemoteAddr = address
 		f.serve(r).wantStatus(200)
 		newest := decode[api.TransitionList](f.get(api.PathTransitions)).Transitions[0]
-		if newest.Index != f.node.State().Index() || newest.Cause.By == nil {
+		if newest.Index != f.node.State().Index() || newest.By == nil {
 			t.Fatalf("%s %s: the newest transition is %+v, want that of this request", method, target, newest)
 		}
-		return *newest.Cause.By
+		return *newest.By
 	}
 	snapshot := f.get(api.PathSnapshot).wantStatus(200).Body.String()
 	for _, request := range [][3]string{

@@ -47,18 +47,20 @@ func (n *Node) allows(c Caller, permission auth.Permission, service string) bool
 }
 
 // readScope returns a string that is equal for two callers only if [Node.allows] lets them read the
-// same services and hosts. An anonymous caller has a scope of its own, because some lists refuse it.
+// same services and hosts, and the same records of the cluster in the history. An anonymous caller has a
+// scope of its own, because some lists refuse it.
 func (n *Node) readScope(c Caller) string {
+	seesCluster := n.allows(c, auth.Metrics, "")
 	if n.allows(c.withoutPublic(), auth.Read, auth.AllServices) {
 		// Applications often read all services and write only their own. They all have this scope.
-		return "all"
+		return fmt.Sprintf("all %t", seesCluster)
 	}
 	if c.isAnonymous() {
 		return fmt.Sprintf("anonymous %t", c.ignorePublic)
 	}
 	patterns := slices.Concat(c.token.Permissions.Read, c.token.Permissions.Write)
 	slices.Sort(patterns)
-	return fmt.Sprintf("%q %t", slices.Compact(patterns), c.ignorePublic)
+	return fmt.Sprintf("%q %t %t", slices.Compact(patterns), c.ignorePublic, seesCluster)
 }
 
 // withoutPublic returns the caller with only its own permissions. [Access.Public] opens the

@@ -82,7 +82,7 @@ func (n *Node) Restore(
 	services := len(summary.Services)
 	log := n.config.Logger.With("instances", summary.Instances, "services", services, "bytes", summary.Bytes)
 	log.InfoContext(ctx, "restoring a snapshot",
-		"by", caller.client().String(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
+		"by", caller.describe(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
 	options := fsm.RestoreOptions{By: caller.client(), Tokens: tokens}

@@ -39,11 +39,27 @@ type Caller struct {
 func (c Caller) isAnonymous() bool { return c.token == nil && c.chain == nil }
 
 // owner returns to whom the caller's idempotency keys and watches belong, or "" if it is anonymous.
-// It stays the same when a client gets a new token with the same name.
+// It stays the same when a client gets a new token with the same name. It is stored with the keys,
+// so its format must not change.
 func (c Caller) owner() string {
 	switch {
 	case c.token != nil:
-		return "token " + c.token.Name
+		return "token:" + c.token.Name
+	case c.chain != nil:
+		return "operator:" + c.operator
+	default:
+		return ""
+	}
+}
+
+// identity names the caller's token or certificate for people, or is "" if the caller has sent none.
+func (c Caller) identity() string {
+	// With the ID, the log of a refusal tells which revoked token is still in use.
+	switch {
+	case c.token != nil:
+		return "token " + c.token.Name + " (" + c.tokenID + ")"
+	case c.tokenID != "":
+		return "unknown token (" + c.tokenID + ")"
 	case c.chain != nil:
 		return "operator " + c.operator
 	default:
@@ -51,13 +67,9 @@ func (c Caller) owner() string {
 	}
 }
 
-// identity names the caller's token or certificate, or is "" if the caller has sent none.
-func (c Caller) identity() string {
-	if c.tokenID != "" {
-		// With the ID, the log of a refusal tells which revoked token is still in use.
-		return cmp.Or(c.owner(), "unknown token") + " (" + c.tokenID + ")"
-	}
-	return c.owner()
+// describe returns all that is known about the caller, for people.
+func (c Caller) describe() string {
+	return strings.TrimSpace(c.identity() + " " + printable(c.UserAgent) + " " + c.Address)
 }
 
 // name returns the name in the caller's token or certificate.
@@ -70,7 +82,12 @@ func (c Caller) name() string {
 
 // client returns the caller as the history stores it.
 func (c Caller) client() codec.Client {
-	return codec.Client{Address: c.Address, UserAgent: printable(c.UserAgent), Identity: c.identity()}
+	client := codec.Client{Address: c.Address, UserAgent: printable(c.UserAgent), Name: c.operator}
+	if c.token != nil {
+		client.Name = c.token.Name
+		client.TokenID = c.tokenID
+	}
+	return client
 }
 
 // maxText is how many bytes of a user agent or of an operator's name are kept. It is small, because

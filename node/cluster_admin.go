@@ -201,7 +201,7 @@ func (n *Node) RemoveNode(ctx context.Context, caller Caller, node string, force
 		return api.RemoveNodeResponse{}, err
 	}
 	return withWriteTimeout(ctx, func(ctx context.Context) (api.RemoveNodeResponse, error) {
-		response, err := n.config.Admin.RemoveNode(ctx, node, force, "requested by "+caller.client().String())
+		response, err := n.config.Admin.RemoveNode(ctx, node, force, "requested by "+caller.describe())
 		n.logChange(caller, err, "an operator has removed a node", "node", node, "forced", force)
 		return response, err
 	})

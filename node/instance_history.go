@@ -5,12 +5,13 @@ import (
 	"context"
 	"math"
 	"slices"
-	"time"
+	"strings"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/node/story"
-	"github.com/musterhq/muster/registry/sitecopy"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -35,89 +36,71 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 	return story.Transitions(transitions), nil
 }
 
-// Transitions returns the transitions that a query includes, up to the index of the view.
+// Transitions returns the records that a query includes, up to the index of the view.
 // A limit of 0 means 1,000.
 func (v View) Transitions(q history.Query) (api.TransitionList, error) {
-	v.caller = v.caller.withoutPublic()
-	if err := v.node.authorizeList(v.caller, q.Service); err != nil {
-		return api.TransitionList{}, err
-	}
-
-	q.UpTo = v.Index()
 	q.Limit = cmp.Or(q.Limit, defaultTransitions)
-	q.Visible = v.mayRead
-	found := v.node.machine.Transitions(q)
-	list := api.TransitionList{Index: v.Index(), Transitions: story.Transitions(found.Transitions), More: found.More}
+	found, err := v.records(q)
+	list := api.TransitionList{Index: v.Index(), Transitions: story.Transitions(found.Records), More: found.More}
 	if !found.CompleteSince.IsZero() {
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
-	return list, nil
-}
-
-// ClusterEventsFor returns the events of the cluster that belong to a query of the history. There are
-// none unless it is about all services, and the caller may see them. It may wait for another node.
-func (v View) ClusterEventsFor(ctx context.Context, q history.Query) ([]api.ClusterEvent, error) {
-	isAboutAll := q.Service == "" && q.ID == ""
-	if !isAboutAll || !v.node.allows(v.caller, auth.Metrics, "") {
-		return nil, nil
-	}
-	return v.node.ClusterEvents(ctx, v.caller, q.Since, q.Until, 0)
+	return list, err
 }
 
 // HistoryEvents is like [View.Transitions], but returns events; see [story.Tell]. A limit of 0 means
-// 100. The starts of nodes come from cluster, which is the result of [View.ClusterEventsFor].
-func (v View) HistoryEvents(q history.Query, cluster []api.ClusterEvent) (api.HistoryEventList, error) {
-	v.caller = v.caller.withoutPublic()
-	if err := v.node.authorizeList(v.caller, q.Service); err != nil {
-		return api.HistoryEventList{}, err
-	}
-
-	limit := cmp.Or(q.Limit, defaultEvents)
-	q.Limit = math.MaxInt // The summary counts everything.
-	q.UpTo = v.Index()
-	q.Visible = v.mayRead
-	found := v.wholeHistory(q)
-	source := story.Source{
-		Since:       q.Since,
-		Until:       q.Until,
-		Transitions: found.Transitions,
-		Incidents:   v.node.machine.Incidents(q),
-		Cluster:     cluster,
-
-		HealthyCopies: func(service string) map[string]bool { return v.healthyCopies(service, q.ID) },
-	}
-	slices.Reverse(source.Transitions)
-	slices.Reverse(source.Cluster)
-
-	list := story.Tell(source, limit)
+// 100.
+func (v View) HistoryEvents(q history.Query) (api.HistoryEventList, error) {
+	// An incident or a failover can last through the whole period without a record in it.
+	found, err := v.records(history.Query{Service: q.Service, ID: q.ID, Limit: math.MaxInt})
+	slices.Reverse(found.Records)
+	list := story.Tell(found.Records, story.Period{Since: q.Since, Until: q.Until}, cmp.Or(q.Limit, defaultEvents))
 	list.Index = v.Index()
 	if found.CompleteSince.After(q.Since) {
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
-	return list, nil
+	return list, err
 }
 
-// wholeHistory returns the transitions of a query without its period, because failovers and
-// releases depend on what came before it.
-func (v View) wholeHistory(q history.Query) history.List {
-	q.Since = time.Time{}
-	q.Until = time.Time{}
-	return v.node.machine.Transitions(q)
-}
-
-// healthyCopies returns the IDs of a service's healthy copies from other sites. If onlyID is not empty,
-// it leaves out all others.
-func (v View) healthyCopies(service, onlyID string) map[string]bool {
-	ids := map[string]bool{}
-	s := v.state.Service(service)
-	if s == nil {
-		return ids
+// records returns the records of a query that the caller may see, up to the index of the view.
+func (v View) records(q history.Query) (history.List, error) {
+	if err := v.node.authorizeList(v.caller.withoutPublic(), q.Service); err != nil {
+		return history.List{}, err
 	}
-	for i := range s.Instances() {
-		isSelected := onlyID == "" || i.ID == onlyID
-		if isSelected && i.Discoverable() && sitecopy.Site(i.ID) != "" {
-			ids[i.ID] = true
+	q.UpTo = v.Index()
+	q.Visible = v.node.visibleInHistory(v.caller)
+	return v.node.machine.Records(q), nil
+}
+
+// visibleInHistory returns the value of [history.Query.Visible] for a caller. The records of the
+// cluster need the same permission as its status.
+func (n *Node) visibleInHistory(c Caller) func(service string) bool {
+	c = c.withoutPublic()
+	return func(service string) bool {
+		if service == "" {
+			return n.allows(c, auth.Metrics, "")
 		}
+		return n.mayList(c, service)
 	}
-	return ids
+}
+
+// RecordFailedStart adds the exit of a process that was never registered to the history, and returns
+// the index of the record. The caller needs the permission to register instances of the service. The
+// key and the errors work as in [Node.Write].
+func (n *Node) RecordFailedStart(
+	ctx context.Context, caller Caller, key, service string, start api.FailedStart,
+) (uint64, error) {
+	c := fsm.RecordFailedStart{Key: caller.ownKey(key), By: caller.client()}
+	c.Start = history.FailedStart{
+		Service: registry.FoldName(service),
+		ID:      start.ID,
+		Version: strings.ToValidUTF8(start.Version[:min(len(start.Version), history.MaxVersionBytes)], ""),
+		Address: start.Address,
+		Exit:    start.Exit,
+	}
+	if err := n.admitCommand(ctx, caller, c.Start.Service, WriteRequest{Key: key}, c); err != nil {
+		return 0, err
+	}
+	result, err := n.proposeFor(ctx, caller, c, 0)
+	return result.Index, err
 }

@@ -32,7 +32,7 @@ func (n *Node) Wait(ctx context.Context, caller Caller, c Consistency, p Poll) (
 	if p.Transitions != nil {
 		caller = caller.withoutPublic()
 		query := *p.Transitions
-		query.Visible = n.readable(caller)
+		query.Visible = n.visibleInHistory(caller)
 		p.Transitions = &query
 		service = query.Service
 	}
@@ -88,7 +88,7 @@ func (n *Node) waitForChange(ctx context.Context, caller Caller, p Poll) error {
 			// Each query begins where the previous one ended, so each transition is read once.
 			q.After = q.UpTo
 			q.UpTo = n.Applied()
-			return len(n.machine.Transitions(q).Transitions) > 0
+			return len(n.machine.Records(q).Records) > 0
 		})
 	case p.AnyService:
 		return waitFor(ctx, n.machine.Catalog().SubscribeAll(), func() bool { return latest().ChangeIndex() > p.After })

@@ -49,7 +49,7 @@ func (n *Node) ChangePolicy(
 		c.Policy.Access = nil
 	}
 
-	if err := n.admitPolicyChange(ctx, caller, c.Policy.Service, request, c); err != nil {
+	if err := n.admitCommand(ctx, caller, c.Policy.Service, request, c); err != nil {
 		return api.PolicyResponse{}, 0, err
 	}
 
@@ -82,8 +82,8 @@ func (n *Node) ChangePolicy(
 	return response, result.Index, nil
 }
 
-// admitPolicyChange returns an error if a change of a policy or a rollout must not be proposed.
-func (n *Node) admitPolicyChange(
+// admitCommand returns an error if a command about one service must not be proposed.
+func (n *Node) admitCommand(
 	ctx context.Context, caller Caller, service string, request WriteRequest, c fsm.Command,
 ) error {
 	if err := n.authorize(caller, auth.Write, service); err != nil {

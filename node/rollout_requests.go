@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/node/rollout"
+	"github.com/musterhq/muster/node/story"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -54,7 +55,7 @@ func (n *Node) AbortRollout(
 func (n *Node) changeRollout(
 	ctx context.Context, caller Caller, service string, request WriteRequest, c fsm.Command,
 ) (api.Rollout, uint64, error) {
-	if err := n.admitPolicyChange(ctx, caller, service, request, c); err != nil {
+	if err := n.admitCommand(ctx, caller, service, request, c); err != nil {
 		return api.Rollout{}, 0, err
 	}
 	result, err := n.proposeFor(ctx, caller, c, registry.MaxPolicyBytes)
@@ -82,6 +83,7 @@ func rolloutOf(service string, policy *registry.Policy) (api.Rollout, error) {
 		Service:        service,
 		RolloutSummary: *summarizeRollout(r),
 		RolloutDetails: r.RolloutDetails,
+		Message:        story.RolloutReason(r.Version, r.State, r.Reason),
 		Plan:           r.Plan(),
 		Replaced:       r.Replaced,
 		Warning:        rollout.SettingsWarning(r),

@@ -17,8 +17,8 @@ type Encoder func(context.Context) ([]byte, error)
 //
 // The query must identify everything else that the result depends on, such as the route and the
 // parameters. A result that depends on the clock, or on the caller's address or other permissions,
-// can't be shared. Only one of the callers runs encode, so it may check no permission but the one to
-// read. The caller reserves the bytes until its request ends, and must not change them.
+// can't be shared. Only one of the callers runs encode, so it may check no permission but those of
+// [Node.readScope]. The caller reserves the bytes until its request ends, and must not change them.
 func (v View) ShareList(ctx context.Context, query string, encode Encoder) ([]byte, error) {
 	return v.share(ctx, v.state, v.node.readScope(v.caller)+"\n"+query, encode)
 }

@@ -189,17 +189,17 @@ func (w *Watch) nextEvents(ctx context.Context, bookmark bookmarkKind, advance a
 // addTransitions adds the transitions between two indexes to a set of events. The id stays on the
 // last event, so that a client that resumes with the id has the transitions too.
 func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watch.Event, error) {
-	list := w.node.machine.Transitions(history.Query{
+	list := w.node.machine.Records(history.Query{
 		Services: w.request.Services,
-		Visible:  w.node.readable(w.caller.withoutPublic()),
+		Visible:  w.node.visibleInHistory(w.caller),
 		After:    after,
 		UpTo:     upTo,
 		Limit:    defaultTransitions,
 	})
-	if len(list.Transitions) == 0 {
+	if len(list.Records) == 0 {
 		return events, nil
 	}
-	body := api.TransitionList{Index: upTo, Transitions: story.Transitions(list.Transitions), More: list.More}
+	body := api.TransitionList{Index: upTo, Transitions: story.Transitions(list.Records), More: list.More}
 	e := watch.NewEvent(api.EventTransitions, body)
 	if len(events) == 0 {
 		e.Last = true

@@ -103,7 +103,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 // ownKey keeps the idempotency keys of different callers apart.
 func (c Caller) ownKey(key string) string {
 	if owner := c.owner(); key != "" && owner != "" {
-		return key + " of " + owner // A key has no spaces, so no other caller can send this one.
+		return key + " @" + owner // A key has no spaces, so no other caller can send this one.
 	}
 	return key
 }

@@ -157,7 +157,6 @@ func (s Split) Share(version string) float64 {
 }
 
 // String returns a text such as "2.3=0% 2.4=5%".
-// The history stores it, so the format must not change.
 func (s Split) String() string {
 	var parts []string
 	for _, version := range slices.Sorted(maps.Keys(s)) {

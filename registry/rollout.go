@@ -55,11 +55,10 @@ type RolloutDetails struct {
 	ID uint64 `json:"id"` // the index at which it was started
 	RolloutSettings
 
-	StartedAt Time   `json:"started_at"`
-	StartedBy string `json:"started_by"`
+	StartedAt Time `json:"started_at"`
 
-	Step   int    `json:"step"`   // in [RolloutSettings.Plan], from 1; 0 before the first one
-	Reason string `json:"reason"` // for the verdict
+	Step   int           `json:"step"`            // in [RolloutSettings.Plan], from 1; 0 before the first one
+	Reason RolloutReason `json:"reason,omitzero"` // for the verdict
 
 	// Canary describes the version, and Rest the versions that it is meant to replace.
 	Canary RolloutFigures `json:"canary"`

@@ -59,9 +59,20 @@ func (r *Rollout) Validate() error {
 	if err := r.RolloutSettings.Validate(); err != nil {
 		return err
 	}
+	if err := r.Reason.Validate(); err != nil {
+		return err
+	}
 	firstStep := 0
 	if r.State == RolloutRunning {
 		firstStep = 1
 	}
 	return validateRange("step", r.Step, firstStep, len(r.Plan()))
+}
+
+// Validate returns an [InvalidError] unless the code is known or empty.
+func (r RolloutReason) Validate() error {
+	if r.Code != "" && !slices.Contains(RolloutReasonCodes(), r.Code) {
+		return invalid("reason", "%.32q is unknown", r.Code)
+	}
+	return nil
 }

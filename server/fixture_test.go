@@ -2,6 +2,8 @@ package server
 
 import (
 	"context"
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -9,6 +11,7 @@ import (
 	"net"
 	nethttp "net/http"
 	"path/filepath"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -18,6 +21,7 @@ import (
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/history"
 )
 
 // testTimeout is long, because the machine may be busy.
@@ -36,7 +40,8 @@ type testNode struct {
 	network *testNetwork        // nil for real sockets
 	host    string              // in the network
 
-	gossipBlocked bool // in the network
+	gossipBlocked bool      // in the network
+	startedAt     time.Time // of the latest try
 }
 
 // newTestNode returns a stopped node with real sockets and an empty data directory.
@@ -98,7 +103,7 @@ func (w *testNetwork) newNode(name string) *testNode {
 	return n
 }
 
-// startCluster starts three nodes.
+// startCluster starts three nodes. Afterwards the log is idle.
 func (w *testNetwork) startCluster() []*testNode {
 	w.t.Helper()
 	nodes := []*testNode{w.newNode("n1"), w.newNode("n2"), w.newNode("n3")}
@@ -112,10 +117,14 @@ func (w *testNetwork) startCluster() []*testNode {
 	for _, n := range nodes {
 		testutil.Eventually(w.t, testTimeout, n.Ready)
 	}
+	for _, n := range nodes {
+		n.awaitStartRecords(nodes...)
+	}
 	return nodes
 }
 
 func (n *testNode) tryStart() (err error) {
+	n.startedAt = time.Now()
 	if n.network == nil {
 		n.Server, err = Start(n.t.Context(), n.conf)
 		return err
@@ -138,13 +147,40 @@ func (n *testNode) tryStart() (err error) {
 	return err
 }
 
-// mustStart starts the node and waits until it is ready.
+// mustStart starts the node, and waits until it is ready and has recorded its start.
 func (n *testNode) mustStart() {
 	n.t.Helper()
 	if err := n.tryStart(); err != nil {
 		n.t.Fatal(err)
 	}
 	testutil.Eventually(n.t, testTimeout, n.Ready)
+	n.awaitStartRecords(n)
+}
+
+// recordedStarts returns the starts of a node that this node has in its history, the oldest first.
+func (n *testNode) recordedStarts(name string) (starts []history.NodeStart) {
+	for _, r := range n.machine.State().History().Since(0) {
+		if change, ok := r.(*history.ClusterChange); ok && change.Start.Node == name {
+			starts = append(starts, change.Start)
+		}
+	}
+	return starts
+}
+
+// awaitStartRecords waits until this node has applied the entries that some nodes write after their start.
+func (n *testNode) awaitStartRecords(nodes ...*testNode) {
+	n.t.Helper()
+	for _, other := range nodes {
+		isLatest := func(s history.NodeStart) bool { // Copied files can have records from the future.
+			return s.At >= other.startedAt.UnixNano() && s.At <= time.Now().UnixNano()
+		}
+		testutil.Eventually(n.t, testTimeout, func() error {
+			if !slices.ContainsFunc(n.recordedStarts(other.conf.ID), isLatest) {
+				return fmt.Errorf("%s has no record of the start of %s", n.conf.ID, other.conf.ID)
+			}
+			return nil
+		})
+	}
 }
 
 func (n *testNode) stop() {
@@ -183,10 +219,25 @@ func (n *testNode) deregister(id string) {
 	n.submit(operation.Deregister{Service: "payments", ID: id})
 }
 
-// state describes the state of the node, for comparisons.
+// state describes the state of the node, for comparisons. It leaves out the records of the starts of nodes, so it is
+// the same after a restart.
 func (n *testNode) state() string {
 	state := n.machine.State()
-	return fmt.Sprintf("%d instances, hash %s", state.Registry.Len(), state.Hash())
+	hash := sha256.New()
+	for _, content := range state.Tables() {
+		if _, isHistory := content.(history.History); !isHistory {
+			fmt.Fprintln(hash, content.Hash())
+		}
+	}
+	for _, r := range state.History().Since(0) {
+		if change, ok := r.(*history.ClusterChange); ok && change.Action == history.ActionNodeStarted {
+			continue
+		}
+		if err := json.NewEncoder(hash).Encode(r); err != nil {
+			n.t.Fatal(err)
+		}
+	}
+	return fmt.Sprintf("%d instances, hash %x", state.Registry.Len(), hash.Sum(nil))
 }
 
 func leaderOf(t *testing.T, nodes []*testNode) (leader *testNode, followers []*testNode) {

@@ -2,11 +2,13 @@ package server
 
 import (
 	"encoding/json"
+	"io/fs"
 	"maps"
 	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -76,6 +78,29 @@ func readText(t *testing.T, path ...string) string {
 	}
 	return string(b)
 }
+
+// words matches two words with a space between them. The fixtures use single words for all text from outside.
+var words = regexp.MustCompile(`[ -~]*[A-Za-z]{2}[,:;]? [A-Za-z]{2}[a-z][ -~]*`)
+
+// wantNoSentences checks every byte of the files in a directory, so that it also covers fields that no API shows.
+func wantNoSentences(t *testing.T, dir string) {
+	t.Helper()
+	err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() || entry.Name() == ".gitattributes" {
+			return err
+		}
+		if found := words.FindAllString(readText(t, path), 5); found != nil {
+			t.Errorf("%s contains %q: store codes and figures, and put them into words in node/story", path, found)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// test/architecture also runs the tests of this file with every message of the product changed.
+func TestStoredFilesContainNoSentence(t *testing.T) { wantNoSentences(t, formatsDir) }
 
 func TestCheckpointOfEveryVersionIsRead(t *testing.T) {
 	forEachVersion(t, func(t *testing.T, n *testNode, dir string, want storedContent) {
@@ -154,7 +179,7 @@ func (n *testNode) wantResponses(want map[string]any, except ...string) {
 }
 
 // responses returns the responses to GET requests by their paths.
-// It omits the index of a response, which grows with each start.
+// It omits the index of a response, which grows with each start, and what a node puts into words.
 func (n *testNode) responses(paths ...string) map[string]any {
 	n.t.Helper()
 	responses := map[string]any{}
@@ -166,9 +191,30 @@ func (n *testNode) responses(paths ...string) map[string]any {
 		if object, ok := response.(map[string]any); ok {
 			delete(object, "index")
 		}
-		responses[path] = response
+		responses[path] = withoutWording(response)
 	}
 	return responses
+}
+
+// withoutWording removes the messages from a decoded response, and the texts of the checks that Consul's API only
+// appears to have. They may change in any version.
+func withoutWording(value any) any {
+	switch value := value.(type) {
+	case []any:
+		for _, element := range value {
+			withoutWording(element)
+		}
+	case map[string]any:
+		delete(value, "message")
+		if id := value["CheckID"]; id == "serfHealth" || id == "_node_maintenance" {
+			delete(value, "Name")
+			delete(value, "Output")
+		}
+		for _, field := range value {
+			withoutWording(field)
+		}
+	}
+	return value
 }
 
 // request sends a request such as "GET /v1/me" with the stored token, and returns the body.

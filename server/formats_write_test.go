@@ -77,6 +77,7 @@ func writeFormats(t *testing.T, dir, version string) {
 			t.Fatal(err)
 		}
 		testutil.WriteFile(t, filepath.Join(dir, "content.json"), string(text)+"\n")
+		wantNoSentences(t, dir)
 	})
 }
 
@@ -126,6 +127,8 @@ func (n *testNode) changeEverything(service string) {
 	n.interruptRestore(2) // the chunk and the abort
 	n.changeTokens(service)
 	n.changeInstances(service)
+	n.exitProcesses(service)
+	n.failOver(service)
 	n.changeLeases(service)
 	n.changeChecks(service)
 	n.changeHosts("consul-" + service)
@@ -144,7 +147,7 @@ func (n *testNode) interruptRestore(steps int) {
 		}
 		return RaftLog{n.member}.Propose(ctx, op)
 	}
-	upload := io.MultiReader(strings.NewReader("a chunk"), iotest.ErrReader(errInterrupted))
+	upload := io.MultiReader(strings.NewReader("chunk"), iotest.ErrReader(errInterrupted))
 	if _, err := fsm.Restore(n.t.Context(), propose, fsm.RestoreOptions{}, upload, fsm.Checksum{}); !errors.Is(err,
 		errInterrupted) {
 		n.t.Fatalf("the restore has the error %v, want %v", err, errInterrupted)
@@ -220,7 +223,11 @@ func (n *testNode) promote(service string) {
 	policy := n.machine.State().Registry.Policy(service)
 	for policy.Rollout.Active() {
 		result, err := RaftLog{n.member}.Propose(n.t.Context(), fsm.DecideRollout{
-			Service: service, PolicyIndex: policy.ModifyIndex, Action: fsm.Proceed, Reason: "it was good",
+			Service: service, PolicyIndex: policy.ModifyIndex, Action: fsm.Proceed,
+			Reason: registry.RolloutReason{
+				Code: registry.VerdictPassed, Period: 9,
+				Canary: registry.RolloutFigures{Calls: 10}, Rest: registry.RolloutFigures{Calls: 11},
+			},
 			Canary: registry.RolloutFigures{
 				Calls: 1, Successful: 2, Failed: 3, ClientErrors: 4, Crashes: 5, Median: 6, P90: 7,
 			},
@@ -249,7 +256,7 @@ func (n *testNode) changeInstances(service string) {
 
 	n.request(201, "PUT "+path+"gone", `{"address": "127.0.0.4", "port": 5, "registration_id": "third"}`)
 	n.request(200, "PUT "+path+"gone/maintenance", `{"enabled": true, "reason": "retained"}`)
-	n.request(200, "DELETE "+path+"gone?registration_id=third&exit=status+3", "", "If-Match", version("gone"))
+	n.request(200, "DELETE "+path+"gone?registration_id=third&exit_status=3", "", "If-Match", version("gone"))
 
 	n.request(201, "PUT /v1/services/"+strings.ToUpper(service)+"/instances/covered",
 		`{"address": "127.0.0.20", "port": 20}`)
@@ -260,6 +267,29 @@ func (n *testNode) changeInstances(service string) {
 	n.request(404, "POST /v1/batch",
 		`{"operations": [{"register": {"service": "refused", "address": "127.0.0.5", "port": 6}},
 		{"deregister": {"service": "refused", "id": "unknown"}}]}`, "Idempotency-Key", "refused-"+service)
+}
+
+// exitProcesses leaves a release, a crash loop, and a start that has failed before and after the registration.
+func (n *testNode) exitProcesses(service string) {
+	path := "/v1/services/" + service + "/instances/looping"
+	for range 2 {
+		n.request(201, "PUT "+path, `{"address": "127.0.0.14", "port": 17, "metadata": {"version": "6"}}`)
+		n.request(200, "DELETE "+path+"?exit_signal=SIGKILL", "")
+	}
+	n.request(201, "PUT "+path, `{"address": "127.0.0.14", "port": 17, "checks": [{"type": "ttl", "ttl": "1h"}]}`)
+	n.request(200, "DELETE "+path+"?exit_status=0", "")
+	for _, exit := range []string{`{"status": 18}`, `{"status": 18}`, `{"signal": "SIGSEGV"}`} {
+		n.request(200, "POST /v1/services/"+service+"/failed-starts",
+			`{"id": "unregistered", "address": "127.0.0.15", "version": "7", "exit": `+exit+`}`)
+	}
+}
+
+func (n *testNode) failOver(service string) {
+	for _, path := range []string{"/v1/services/" + service, "/v1/services/remote-" + service} {
+		path += "/instances/cluster:west:original-0123abcd"
+		n.request(201, "PUT "+path, `{"address": "127.0.0.16", "port": 19}`)
+		n.request(200, "DELETE "+path, "")
+	}
 }
 
 func (n *testNode) changeLeases(service string) {
@@ -291,18 +321,22 @@ func (n *testNode) changeChecks(output string) {
 	n.request(200, "PUT /v1/services/old/instances/checked/health",
 		`{"check": "ttl", "status": "warning", "output": "`+output+`"}`)
 	for _, result := range []operation.UpdateCheck{
-		{Check: "web", Report: registry.Report{Status: registry.Healthy, Output: output + " answer"}},
-		{Check: "tcp", Report: registry.Report{Status: registry.Warning, Output: output + " warning"}, Preserved: true},
+		{Check: "web", Report: registry.Report{Status: registry.Healthy, Output: output + "-answer"}},
+		{Check: "tcp", Report: registry.Report{Status: registry.Warning, Output: output + "-warning"}, Preserved: true},
 		{Check: "grpc", Report: registry.Report{Status: registry.Healthy}},
-		{Check: "grpc", Report: registry.Report{Status: registry.Unhealthy, Output: "not serving"}},
+		{Check: "grpc", Report: registry.Report{Status: registry.Unhealthy, Output: "NOT_SERVING"}},
 		{Check: "grpc", Report: registry.Report{Status: registry.Healthy}},
 		{
-			Check: "grpc", Report: registry.Report{Status: registry.Unhealthy, Output: output + " timeout"},
+			Check: "grpc", Report: registry.Report{Status: registry.Unhealthy, Output: output + "-timeout"},
 			Reason: registry.ReasonTimeout,
+		},
+		{
+			Check: "web", Report: registry.Report{Status: registry.Unhealthy},
+			Reason: registry.ReasonDamped, HoldTime: 20,
 		},
 	} {
 		result.Service, result.ID, result.Incarnation = "old", "checked", n.instance("old", "checked").Incarnation
-		result.Cause = operation.Cause{Evidence: "seen: " + result.Report.Output, SeenBy: []string{"n1", "n2"}}
+		result.Cause = operation.Cause{SeenBy: []string{"n1", "n2"}}
 		if _, err := n.node.Decide(n.t.Context(), n.node.LeaderTerm(), []operation.Operation{result}); err != nil {
 			n.t.Fatal(err)
 		}

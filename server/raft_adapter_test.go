@@ -64,7 +64,7 @@ func TestHistoryNamesClientsOfFollowers(t *testing.T) {
 			return err
 		})
 		transitions := leader.machine.History("payments", "p1", leader.machine.Catalog().State().Index())
-		if len(transitions) != 1 || transitions[0].Cause.By != w.By {
+		if len(transitions) != 1 || transitions[0].By == nil || *transitions[0].By != w.By {
 			t.Errorf("the history of the leader is %+v, want one transition by %+v", transitions, w.By)
 		}
 	})

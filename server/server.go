@@ -174,7 +174,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	s.stopStorage = concurrent.Start(background, s.disk.Run, s.watchFailures,
 		func(ctx context.Context) { s.fail("write the checkpoint", s.machine.RunCheckpoints(ctx, s.checkpoint)) },
 	)
-	s.stopWorkers = concurrent.Start(background, s.node.Run, s.checker.Run, s.endpoints.run, s.reloadTLS,
+	s.stopWorkers = concurrent.Start(background, s.node.Run, s.checker.Run, s.endpoints.run, s.reloadTLS, s.recordStart,
 		func(ctx context.Context) { s.fail("check the state", s.checkState(ctx)) },
 		func(context.Context) { s.fail("serve HTTP", s.serveAPI()) },
 		func(ctx context.Context) {

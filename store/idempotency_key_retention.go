@@ -23,7 +23,7 @@ const idempotencyBytes = 160
 // A value is immutable: its methods return a changed copy, which shares memory with the original.
 // It can be read by any number of goroutines, but only one at a time may call Add.
 type IdempotencyRecords struct {
-	table.Ring[IdempotencyRecord]
+	table.Ring[*IdempotencyRecord]
 	hash  codec.Hash
 	bytes int
 }

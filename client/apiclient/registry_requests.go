@@ -151,15 +151,28 @@ func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
 // Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging
 // watches have applied the change, or after this time.
 func Deregister(service, id string, drain time.Duration) Call[api.DeregisterResponse] {
-	return DeregisterOwn(service, id, "", "", drain)
+	return DeregisterOwn(service, id, "", nil, drain)
 }
 
 // DeregisterOwn is like [Deregister], but fails with [api.CodeSuperseded] if the instance has
-// another registration ID. exit is the value of [api.ParamExit], or empty.
-func DeregisterOwn(service, id, registrationID, exit string, drain time.Duration) Call[api.DeregisterResponse] {
+// another registration ID. exit is nil unless the process has ended without being told to stop.
+func DeregisterOwn(
+	service, id, registrationID string, exit *registry.Exit, drain time.Duration,
+) Call[api.DeregisterResponse] {
 	call := write(http.MethodDelete, api.PathInstance(service, id), nil).withDrain(drain)
-	maps.Copy(call.query, queryOf(map[string]string{api.ParamRegistrationID: registrationID, api.ParamExit: exit}))
+	maps.Copy(call.query, queryOf(map[string]string{api.ParamRegistrationID: registrationID}))
+	if exit != nil && exit.Signal != "" {
+		call.query.Set(api.ParamExitSignal, exit.Signal)
+	} else if exit != nil {
+		call.query.Set(api.ParamExitStatus, strconv.Itoa(exit.Status))
+	}
 	return validated(call, func(d api.DeregisterResponse) bool { return d.Index > 0 })
+}
+
+// ReportFailedStart records the exit of a process that was never registered.
+func ReportFailedStart(service string, start api.FailedStart) Call[api.FailedStartResponse] {
+	call := write(http.MethodPost, api.PathFailedStarts(service), start)
+	return validated(call, func(r api.FailedStartResponse) bool { return r.Index > 0 })
 }
 
 // withDrain makes the node wait up to a time until the watches have acknowledged a write.

@@ -1,8 +1,8 @@
 package main
 
 import (
-	"encoding/json"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -56,9 +56,8 @@ SERVICE   TIMEOUT  TRY TIMEOUT  RETRIES  ROUTES  SPLIT
 payments  5s       -            -        0       2.9=0%
 `)
 	wantWarning("policy payments --delete", "the split 2.9=0% is removed")
-	if r := run(t, addr, "why payments"); !strings.Contains(r.stdout, "gave 0% to version 2.10 and 2.5% to version 3") {
-		t.Errorf("the history is:\n%s", r.stdout)
-	}
+	run(t, addr, "why payments").wantOutput("the share of version 2.10 was set to 0%",
+		"the share of version 3 was set to 2.5%", "the policy was deleted")
 }
 
 func TestRouteWithoutTimeoutIsStored(t *testing.T) {
@@ -110,11 +109,6 @@ func TestRolloutCommands(t *testing.T) {
 
 	wantOutput("rollout payments 2 --detach --steps 10,100", exitOK, "waits for its instances")
 	wantOutput("rollout payments 2 --detach --steps 20", exitOK, "keeps its settings")
-	var rollout api.Rollout
-	err := json.Unmarshal([]byte(run(t, addr, "rollout payments -o json").stdout), &rollout)
-	if err != nil || !strings.Contains(rollout.StartedBy, "@") {
-		t.Errorf("the rollout was started by %q, want user@host; error: %v", rollout.StartedBy, err)
-	}
 	wantOutput("rollout payments -o json", exitOK, `"state": "waiting"`, `"share": 0`)
 	for _, refused := range []string{"rollout payments 3", "split payments 2=50", "split payments --clear"} {
 		wantOutput(refused, exitConflict, "'muster rollout payments --abort'")
@@ -131,8 +125,18 @@ func TestRolloutCommands(t *testing.T) {
 	for range 2 {
 		wantOutput("rollout payments --abort", exitOK, "payments 2 was rolled back")
 	}
-	wantOutput("rollout payments", exitFailed, "aborted by "+rollout.StartedBy)
-	wantOutput("why payments", exitOK, "payments 2 began its rollout", "payments 2 rolled back: aborted by")
+	wantOutput("rollout payments", exitFailed, "aborted on request")
+	wantOutput("rollout payments -o json", exitOK, `"code": "aborted"`)
+	wantOutput("why payments", exitOK, "payments 2 began its rollout", "payments 2 rolled back: aborted on request")
+	var stages []string
+	for _, tr := range transitionsOf(t, addr, "payments") {
+		if tr.Rollout != nil && tr.Rollout.Version == "2" && tr.By != nil && strings.Contains(tr.By.UserAgent, "@") {
+			stages = append(stages, tr.Rollout.Stage)
+		}
+	}
+	if want := []string{"rolled_back", "started"}; !slices.Equal(stages, want) {
+		t.Errorf("the history names user@host for the stages %q, want %q", stages, want)
+	}
 	wantOutput("split payments --clear", exitOK, "is 2=0% (")
 	wantOutput("policy payments --delete", exitOK, "the shares from rollouts stay: 2=0%")
 	run(t, addr, "policy payments").want(exitOK, "service: \"payments\"\n")
@@ -146,7 +150,8 @@ func TestRolloutCommands(t *testing.T) {
 	wantOutput("rollout payments --abort", exitOK, "2 still gets calls")
 
 	wantOutput("rollout paymnets 2 --detach", exitOK, "paymnets has no instances")
-	wantOutput("rollout payments 4 --max-wait 1ms", cli.ExitTimeout, "do not fit", "was undecided", "version=4")
+	wantOutput("rollout payments 4 --max-wait 1ms", cli.ExitTimeout, "do not fit", "4 was undecided",
+		"no healthy instance with that version")
 }
 
 // A pipeline stops the instances of a version after the exit status 1.

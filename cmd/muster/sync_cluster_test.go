@@ -82,7 +82,7 @@ func TestCommandsShowAFailover(t *testing.T) {
 	run(t, east, "maintenance web a on").wantSuccess()
 	sync.stderr.waitFor(t, "action=register")
 	run(t, east, "services --consistent").wantOutput("SERVED FROM", "west since ")
-	run(t, east, "why --since 1h").wantOutput("1 failover", "web failed over, and is still served from west")
+	run(t, east, "why --since 1h").wantOutput("1 failover", "web failed over, and is served from west")
 
 	copyID := registrar.CopyID("cluster:west", "cluster:west", "a")
 	wantHints(run(t, east, "maintenance web "+copyID+" on"), "this is a copy from west")

@@ -112,7 +112,7 @@ func TestSecureCluster(t *testing.T) {
 		return []string{"MUSTER_ADDR=" + addr, "MUSTER_CA_FILE=pki/ca.crt", "MUSTER_TOKEN=" + created.Secret}
 	}}
 	for want, r := range map[string]result{
-		"token shop (" + created.ID + ")":    runCLI(t, fromEnvironment, "why shop -o json"),
+		`"token_id": "` + created.ID + `"`:   runCLI(t, fromEnvironment, "why shop -o json"),
 		"started [by token shop]":            runCLI(t, fromEnvironment, "why shop"),
 		"write shop; read pay*":              runCLI(t, fromEnvironment, "token list"+operator),
 		"the certificate of n1 expires":      run(t, addr, "doctor"+operator),

@@ -55,3 +55,39 @@ TIME                 KIND       EVENT
 	run(t, addr, "why payments --since yesterday").wantError(exitUsage, "since")
 	run(t, addr, "why payments p1 p2").wantError(exitUsage, "p2")
 }
+
+// transitionsOf returns the transitions that 'muster why -o json' lists for a service.
+func transitionsOf(t *testing.T, addr, service string) []api.Transition {
+	t.Helper()
+	var list api.TransitionList
+	if err := json.Unmarshal([]byte(run(t, addr, "why -o json "+service).stdout), &list); err != nil {
+		t.Fatal(err)
+	}
+	return list.Transitions
+}
+
+func TestWhyShowsACrashLoopAtStartupAsOneEvent(t *testing.T) {
+	addr := serveCluster(t)
+	const runs = 12
+	for range runs {
+		r := run(t, addr, "run web --address 127.0.0.1 --port 1 --id w1 --meta version=2.4 -- sh -c", "exit 3")
+		if r.status != 3 || r.stderr != "" {
+			t.Fatalf("got the status %d and %q, want 3 and no message", r.status, r.stderr)
+		}
+	}
+	all := transitionsOf(t, addr, "web")
+	if len(all) != 1 {
+		t.Fatalf("got %+v, want one transition", all)
+	}
+	got := all[0].Instance
+	if got.Rule != "start_failed" || got.Version != "2.4" || got.Exit.Status != 3 || got.Exit.Count != runs {
+		t.Errorf("got %+v with %+v, want %d failed starts of 2.4 with status 3", got, got.Exit, runs)
+	}
+	for _, line := range []string{"why", "why web", "why web w1"} {
+		table := run(t, addr, line).wantSuccess().stdout
+		const want = "crash  web 2.4: w1 crashed at startup with status 3, 12 times in "
+		if !strings.Contains(table, want) || strings.Count(table, "\n") != 2 {
+			t.Errorf("%s: got\n%swant one row with %q", line, table, want)
+		}
+	}
+}

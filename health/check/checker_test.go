@@ -141,7 +141,8 @@ func transition(c operation.Change, now time.Time) *history.Transition {
 	}
 	cause := new(history.Explain(c))
 	i := c.Instance()
-	return &history.Transition{Service: i.Service, ID: i.ID, Time: now.UnixNano(), From: from, To: to, Cause: cause}
+	header := history.Header{Service: i.Service, Time: now.UnixNano()}
+	return &history.Transition{Header: header, ID: i.ID, From: from, To: to, Cause: cause}
 }
 
 func tcpCheck() registry.Check {
@@ -346,7 +347,7 @@ func TestKilledInstancesBecomeUnhealthySoon(t *testing.T) {
 		c.expect(registry.Unhealthy, 30)
 		for _, transition := range c.transitions() {
 			cause := transition.Cause
-			if cause.Rule != history.RuleCheckFailed || cause.Evidence != "connection refused" ||
+			if cause.Rule != history.RuleCheckFailed || cause.Text != "connection refused" ||
 				len(cause.SeenBy) != 3 {
 				t.Fatalf("%+v; want a refused connection, seen by 3 nodes", cause)
 			}

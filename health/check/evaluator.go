@@ -161,7 +161,7 @@ func (e *Evaluator) update(
 		Check:       r.Check,
 		Report:      report,
 		Reason:      r.Reason,
-		Cause:       operation.Cause{Evidence: report.Output, SeenBy: r.SeenBy},
+		Cause:       operation.Cause{SeenBy: r.SeenBy},
 	}
 
 	passes := r.Status == registry.Healthy || r.Status == registry.Warning

@@ -86,7 +86,8 @@ func TestHoldTime(t *testing.T) {
 			case deregistered:
 				to = history.ConditionAbsent
 			}
-			t := &history.Transition{Time: h.second * int64(time.Second), To: to, Cause: &history.Cause{Rule: h.rule}}
+			t := &history.Transition{To: to, Cause: &history.Cause{Rule: h.rule}}
+			t.Time = h.second * int64(time.Second)
 			transitions = append(transitions, t)
 		}
 		if got := holdTime(transitions); got != c.want {

@@ -1,7 +1,6 @@
 package lease
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/registry/operation"
@@ -73,7 +72,7 @@ func (l *Lessor) due(limit int) (term uint64, ops []operation.Operation) {
 // propose marks a lease as pending and returns the operation that expires it or deregisters its
 // instance.
 func (l *Lessor) propose(lease *record) operation.Operation {
-	cause := operation.Cause{Evidence: l.evidence(lease), SeenBy: l.seenBy}
+	cause := l.cause(lease)
 	l.setProposed(lease)
 	if lease.instance.expired {
 		return operation.DeregisterExpired{LeaseName: lease.name(), Cause: cause}
@@ -89,21 +88,18 @@ func (l *Lessor) setProposed(lease *record) {
 	lease.proposed = true
 }
 
-// evidence explains to users why the deadline of a lease has passed.
-func (l *Lessor) evidence(lease *record) string {
-	i := &lease.instance
+// cause says which period of a lease has run out.
+func (l *Lessor) cause(lease *record) operation.Cause {
+	cause := operation.Cause{SeenBy: l.seenBy, Period: lease.instance.ttl}
 	switch {
-	case i.expired && lease.name().Check != "":
-		return fmt.Sprintf("the check has been unhealthy for more than %s", i.deregisterAfter)
-	case i.expired:
-		return fmt.Sprintf("lease expired more than %s ago", i.deregisterAfter)
+	case lease.instance.expired:
+		cause.Period = lease.instance.deregisterAfter
 	case lease.term != l.term:
-		return fmt.Sprintf("no heartbeat for %s since this node became the leader", i.ttl)
+		cause.Since = operation.SinceElection
 	case lease.graceUsed:
-		return fmt.Sprintf("no heartbeat for %s since the node that forwarded the last one became unreachable", i.ttl)
-	default:
-		return fmt.Sprintf("no heartbeat for %s", i.ttl)
+		cause.Since = operation.SinceNodeLost
 	}
+	return cause
 }
 
 // proposalDone reports the result of operations that [Lessor.due] or [Heartbeat.revival] returned

@@ -15,8 +15,7 @@ func TestOneGracePeriodPerHeartbeat(t *testing.T) {
 	f.lessor.nodeUnreachable("n2")
 	f.sleep(2500 * time.Millisecond)
 	f.lessor.nodeUnreachable("n2")
-	f.wantEvidence(f.wantDue(500*time.Millisecond),
-		"no heartbeat for 3s since the node that forwarded the last one became unreachable")
+	f.wantExpiry(f.wantDue(500*time.Millisecond), operation.SinceNodeLost)
 }
 
 func TestNewTermForgetsUnreachableNodes(t *testing.T) {

@@ -50,7 +50,7 @@ type Heartbeat struct {
 // revival returns the operation that revives an expired lease.
 // The node is the one that received the heartbeat.
 func (h Heartbeat) revival(node string) operation.ReviveLease {
-	cause := operation.Cause{Evidence: "heartbeat received", SeenBy: []string{node}}
+	cause := operation.Cause{SeenBy: []string{node}}
 	return operation.ReviveLease{LeaseName: h.Lease, Cause: cause}
 }
 

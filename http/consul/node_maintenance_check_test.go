@@ -112,7 +112,7 @@ func TestInstanceThatComesOrGoesWithTheMaintenanceIsNeverInDiscovery(t *testing.
 		a.put("catalog/register", `{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "db"},
 			"Check": {"CheckID": "_node_maintenance"}}`)
 		a.put("catalog/deregister", `{"Node": "x1"}`)
-		a.wantValues("transitions", "transitions.to", "absent maintenance")
+		a.wantValues("transitions", "transitions.instance.to", "absent maintenance")
 		a.wantValues("maintenance", "hosts.host", "")
 	})
 }

@@ -55,6 +55,7 @@ var tenantWrites = []string{
 	`PUT services/$SERVICE/instances/$ID/health {"status": "unhealthy", "output": "$TEXT"}`,
 	`PUT services/$SERVICE/instances/$ID/maintenance {"enabled": $BOOL, "reason": "$TEXT"}`,
 	`POST services/$SERVICE/instances/$ID/heartbeat`,
+	`POST services/$SERVICE/failed-starts {"id": "$ID", "address": "$HOST", "version": "$TEXT", "exit": {"status": 1}}`,
 	`POST heartbeats {"instances": [{"service": "$SERVICE", "id": "$ID"}]}`,
 	`POST heartbeats {"calls": [{"from": "$SERVICE", "to": "$SERVICE", "period": "1m", "count": 60}]}`,
 	`POST batch {"operations": [{"register": {"service": "$SERVICE", "address": "$HOST", "port": 80}},

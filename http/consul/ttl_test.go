@@ -131,7 +131,8 @@ func TestNativeTTLCheck(t *testing.T) {
 		a.wantHealthy("web", 1)
 		sleep(2 * time.Second)
 		a.wantHealthy("web", 0)
-		a.want(200, `"rule":"lease_expired","evidence":"ttl: no heartbeat for 10s"`, "GET", path+"/history", "")
+		const expiry = `"rule":"lease_expired","check":"ttl","seen_by":["n1"],"period":"10s","since":"heartbeat"`
+		a.want(200, expiry, "GET", path+"/history", "")
 	})
 }
 

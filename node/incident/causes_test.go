@@ -64,7 +64,7 @@ func (c *cluster) incidentOf(callers [][]load) *history.Incident {
 		}
 		c.repeat(interval, reports...)
 	}
-	return c.records()[0].Cause.Incident
+	return &c.records()[0].Incident
 }
 
 func TestIncidentBlamesOnlyIfAnotherInstanceWorks(t *testing.T) {

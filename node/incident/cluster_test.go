@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -95,8 +96,14 @@ func (c *cluster) repeat(d time.Duration, reports ...api.CallReport) {
 func (c *cluster) fail(d time.Duration) { c.repeat(d, reportOf(service, 100, 24)) }
 func (c *cluster) work(d time.Duration) { c.repeat(d, reportOf(service, 100, 0)) }
 
-func (c *cluster) records() []*history.Transition {
-	return c.leader.Machine.Incidents(history.Query{UpTo: math.MaxUint64})
+func (c *cluster) records() (records []*history.IncidentChange) {
+	all := c.leader.Machine.Records(history.Query{UpTo: math.MaxUint64, Limit: math.MaxInt}).Records
+	for _, r := range slices.Backward(all) {
+		if change, ok := r.(*history.IncidentChange); ok {
+			records = append(records, change)
+		}
+	}
+	return records
 }
 
 // want compares all records of incidents with their sentences, the oldest first.
@@ -104,7 +111,7 @@ func (c *cluster) want(sentences ...string) {
 	c.t.Helper()
 	var got []string
 	for _, t := range story.Transitions(c.records()) {
-		got = append(got, t.Cause.Evidence)
+		got = append(got, strings.TrimPrefix(t.Message, t.Service+": "))
 	}
 	if !slices.Equal(got, sentences) {
 		c.t.Fatalf("the history has\n%q, want\n%q", got, sentences)

@@ -109,8 +109,8 @@ func (d *detector) servicesToTrack(gains map[string]counts) (known []string) {
 
 	slices.Sort(unregistered)
 	query := history.Query{Services: unregistered, UpTo: math.MaxUint64, Limit: math.MaxInt}
-	for _, t := range d.Machine.Transitions(query).Transitions {
-		known = append(known, t.Service)
+	for _, r := range d.Machine.Records(query).Records {
+		known = append(known, r.Head().Service)
 	}
 	slices.Sort(known)
 	return slices.Compact(known)

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/history"
 )
@@ -138,7 +139,7 @@ func TestFlappingAndElectionsMakeOneIncidentWithAllFailedCalls(t *testing.T) {
 				}
 			}
 			for _, record := range c.records() {
-				if i := record.Cause.Incident; i.Ended {
+				if i := record.Incident; i.Ended {
 					got = append(got, fmt.Sprint(time.Duration(i.End-i.Begin), i.Calls, i.FailedCalls, i.Incomplete))
 				} else {
 					got = append(got, "open")
@@ -189,7 +190,7 @@ func TestOutageWithoutALeaderIsRecordedLater(t *testing.T) {
 
 func TestServiceWithoutInstancesHasAnIncident(t *testing.T) {
 	withCluster(t, func(c *cluster) {
-		c.write(operation.Deregister{Service: service, ID: "p1", Exit: "status 1"})
+		c.write(operation.Deregister{Service: service, ID: "p1", Exit: &registry.Exit{Status: 1}})
 		report := reportOf(service, 100, 100)
 		report.Tries = []api.TryReport{
 			{Result: api.ResultNoInstance, Count: 99}, {Version: "1", Result: api.ResultRefused, Count: 1},

@@ -87,7 +87,7 @@ func (c *cluster) register(version string) {
 func (c *cluster) deregister(id string) { c.must(send(c, apiclient.Deregister(service, id, 0))) }
 
 func (c *cluster) crash(id string) {
-	c.must(send(c, apiclient.DeregisterOwn(service, id, "", "status 3", 0)))
+	c.must(send(c, apiclient.DeregisterOwn(service, id, "", &registry.Exit{Status: 3}, 0)))
 }
 
 func (c *cluster) setHealth(id string, status registry.Status) {

@@ -3,6 +3,8 @@ package rollout
 import (
 	"cmp"
 	"slices"
+
+	"github.com/musterhq/muster/registry"
 )
 
 // The limits of the comparison. They were chosen with simulation_test.go.
@@ -46,8 +48,8 @@ type comparison struct {
 	open          groups   // the tries after them
 	openLatencies latencies
 
-	slowInARow int    // of the last windows
-	slowness   string // in the last window
+	slowInARow int                    // of the last windows
+	slowness   registry.RolloutReason // in the last window
 
 	// If the canary fails most tries, its callers' circuit breakers open. Then it completes no
 	// window, and its total hardly changes. So the last such readings have a sum of their own.
@@ -83,7 +85,7 @@ func (c *comparison) fillsWindow(g groups) bool {
 
 func (c *comparison) endWindow() {
 	c.slowness = c.openLatencies.slowness()
-	if c.slowness == "" {
+	if c.slowness.Code == "" {
 		c.slowInARow = 0
 	} else {
 		c.slowInARow++
@@ -103,7 +105,7 @@ func (c *comparison) isAvoided(g groups) bool {
 type failureTest struct {
 	counted   func(groups) groups
 	minExcess float64
-	words     string // see [groups.describeFailures]
+	code      registry.RolloutReasonCode
 }
 
 func (t failureTest) failsMore(g groups, maxP float64) bool {
@@ -114,7 +116,7 @@ func (c *comparison) failureTests() []failureTest {
 	failures := failureTest{
 		counted:   func(g groups) groups { return g },
 		minExcess: minFailureExcess,
-		words:     "failed",
+		code:      registry.VerdictFailures,
 	}
 	if c.isAvoided(c.total) {
 		// Open circuit breakers hide how much an overloaded canary would fail.
@@ -123,25 +125,25 @@ func (c *comparison) failureTests() []failureTest {
 	clientErrors := failureTest{
 		counted:   groups.withClientErrors,
 		minExcess: minClientErrorExcess,
-		words:     "got 4xx or failed",
+		code:      registry.VerdictClientErrors,
 	}
 	return []failureTest{failures, clientErrors}
 }
 
-// reasonToRollBack says why the canary must go back, or returns "".
-func (c *comparison) reasonToRollBack() string {
+// reasonToRollBack says why the canary must go back. Otherwise the reason has no code.
+func (c *comparison) reasonToRollBack() registry.RolloutReason {
 	for _, test := range c.failureTests() {
 		if c.brokenInARow >= brokenReadings && test.failsMore(c.whileBroken, certainP) {
-			return test.counted(c.whileBroken).describeFailures(test.words)
+			return c.whileBroken.reason(test.code)
 		}
 		if test.failsMore(c.total, certainP) && test.failsMore(c.withoutBursts(test), suspectP) {
-			return test.counted(c.total).describeFailures(test.words)
+			return c.total.reason(test.code)
 		}
 	}
 	if c.slowInARow >= slowWindows {
-		return "it was slow: " + c.slowness
+		return c.slowness
 	}
-	return ""
+	return registry.RolloutReason{}
 }
 
 // withoutBursts returns the tries without the windows in which the canary did worst.

@@ -132,7 +132,7 @@ func (c *Controller) lookForInstance(ctx context.Context, r *run, p *registry.Po
 	c.takeCrashes(r) // Crashes count only once the version gets calls.
 	d := decideWaiting(p.Rollout, c.config.State().Versions(r.service), ageOf(p.Rollout))
 	if d.action == fsm.Wait {
-		c.publish(r, progress{ID: r.id}, d.reason)
+		c.publish(r, progress{ID: r.id}, d.waitingFor)
 	} else if c.commit(ctx, p, d, progress{}) {
 		return
 	}
@@ -163,7 +163,7 @@ func (c *Controller) runStep(ctx context.Context, r *run, first *registry.Policy
 		age := ageOf(p.Rollout)
 		r.warning = s.warning(r.rate, age)
 		if d := s.decide(age); d.action == fsm.Wait {
-			c.publish(r, r.progressOf(s), d.reason)
+			c.publish(r, r.progressOf(s), d.waitingFor)
 		} else if c.commit(ctx, p, d, r.progressOf(s)) {
 			return
 		}
@@ -204,7 +204,7 @@ func (c *Controller) commit(ctx context.Context, p *registry.Policy, d decision,
 	}
 	if next := result.Policy.Rollout; !next.Active() {
 		c.config.Logger.Info("a rollout has ended",
-			"service", p.Service, "version", next.Version, "state", next.State, "reason", next.Reason)
+			"service", p.Service, "version", next.Version, "state", next.State, "reason", next.Reason.Code)
 	}
 	return true
 }

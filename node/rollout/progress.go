@@ -64,13 +64,10 @@ func (s *step) figures() (canary, rest registry.RolloutFigures) {
 	return canary, rest
 }
 
-func addToFigures(f registry.RolloutFigures, t tries, latencies *histogram) registry.RolloutFigures {
-	f.Calls += uint64(t.count)
-	f.Successful += uint64(t.successful)
-	f.Failed += uint64(t.failed)
-	f.ClientErrors += uint64(t.clientErrors)
-	f.Median = cmp.Or(latencies.quantile(median), f.Median)
-	f.P90 = cmp.Or(latencies.quantile(p90), f.P90)
+func addToFigures(earlier registry.RolloutFigures, t tries, latencies *histogram) registry.RolloutFigures {
+	f := triesOf(earlier).plus(t).figures()
+	f.Median = cmp.Or(latencies.quantile(median), earlier.Median)
+	f.P90 = cmp.Or(latencies.quantile(p90), earlier.P90)
 	return f
 }
 

@@ -109,7 +109,7 @@ func (d *crashDetector) isCrash(c operation.Change) bool {
 		return turnedUnhealthy || restarted
 	}
 
-	if deregister, ok := c.Op.(operation.Deregister); ok && deregister.Exit != "" {
+	if deregister, ok := c.Op.(operation.Deregister); ok && deregister.Exit != nil {
 		return true
 	}
 	// Not every registrar knows why an instance has stopped. One stop is scaling down or a restart.

@@ -1,11 +1,9 @@
 package rollout
 
 import (
-	"fmt"
 	"math"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/registry"
 )
@@ -24,6 +22,15 @@ func (t tries) plus(other tries) tries {
 	t.failed += other.failed
 	t.clientErrors += other.clientErrors
 	return t
+}
+
+func (t tries) figures() registry.RolloutFigures {
+	return registry.RolloutFigures{
+		Calls:        uint64(t.count),
+		Successful:   uint64(t.successful),
+		Failed:       uint64(t.failed),
+		ClientErrors: uint64(t.clientErrors),
+	}
 }
 
 func (t tries) failedShare() float64 { return t.failed / max(t.count, 1) }
@@ -62,11 +69,9 @@ func (g groups) failsMore(minExcess, maxP float64) bool {
 	return binomialTail(g.canary.failed, allFailed, g.canary.count/g.count()) < maxP
 }
 
-// describeFailures completes the figures with words such as "failed".
-func (g groups) describeFailures(what string) string {
-	return fmt.Sprintf("%.0f of its last %.0f calls %s (%s), and %.0f of the rest's %.0f (%s)",
-		g.canary.failed, g.canary.count, what, api.Percent(g.canary.failedShare()),
-		g.rest.failed, g.rest.count, api.Percent(g.rest.failedShare()))
+// reason returns the reason for a verdict that follows from these tries.
+func (g groups) reason(code registry.RolloutReasonCode) registry.RolloutReason {
+	return registry.RolloutReason{Code: code, Canary: g.canary.figures(), Rest: g.rest.figures()}
 }
 
 // binomialTail returns the probability of at least k hits in n trials that each hit with the
@@ -141,14 +146,17 @@ func (l *latencies) isSlowAt(quantile float64) bool {
 	return canary > slowFactor*rest && canary >= rest+minSlowdown
 }
 
-// slowness says how the canary is slower than the rest, or returns "".
-func (l *latencies) slowness() string {
-	const format = "its %s latency is %s, and the rest's is %s"
+// slowness says how the canary is slower than the rest. Otherwise the reason has no code.
+func (l *latencies) slowness() (reason registry.RolloutReason) {
 	switch {
 	case l.isSlowAt(median):
-		return fmt.Sprintf(format, "median", l.canary.quantile(median), l.rest.quantile(median))
+		reason.Code = registry.VerdictSlowMedian
 	case l.isSlowAt(p90):
-		return fmt.Sprintf(format, "p90", l.canary.quantile(p90), l.rest.quantile(p90))
+		reason.Code = registry.VerdictSlowP90
+	default:
+		return reason
 	}
-	return ""
+	reason.Canary = registry.RolloutFigures{Median: l.canary.quantile(median), P90: l.canary.quantile(p90)}
+	reason.Rest = registry.RolloutFigures{Median: l.rest.quantile(median), P90: l.rest.quantile(p90)}
+	return reason
 }

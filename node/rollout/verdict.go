@@ -25,10 +25,11 @@ const (
 	calmAfterCrash = 30 * time.Second
 )
 
-// decision is what follows from a reading. With [fsm.Wait], the reason completes "waiting for".
+// decision is what follows from a reading.
 type decision struct {
-	action fsm.RolloutAction
-	reason string
+	action     fsm.RolloutAction
+	reason     registry.RolloutReason // if the rollout ends
+	waitingFor string                 // with [fsm.Wait]; it completes "waiting for", and is not stored
 }
 
 // decideWaiting decides about a rollout that has no step yet. age is the time since its start.
@@ -36,15 +37,15 @@ func decideWaiting(r *registry.Rollout, versions catalog.Versions, age time.Dura
 	limit := min(maxWaitForInstance, r.MaxWait)
 	switch {
 	case age >= time.Duration(limit):
-		reason := fmt.Sprintf("no healthy instance with the metadata version=%s came within %s", r.Version, limit)
-		return decision{fsm.GiveUp, reason}
+		reason := registry.RolloutReason{Code: registry.VerdictNoInstance, Period: limit}
+		return decision{action: fsm.GiveUp, reason: reason}
 	case versions[r.Version].Healthy > 0:
 		return decision{action: fsm.Proceed}
 	}
 	// The running versions reveal a typing error.
 	running := cmp.Or(strings.Join(versions.Running(), ", "), "none")
 	const format = "a healthy instance with the metadata version=%s, for up to %s; running versions: %.200s"
-	return decision{fsm.Wait, fmt.Sprintf(format, r.Version, limit, running)}
+	return decision{waitingFor: fmt.Sprintf(format, r.Version, limit, running)}
 }
 
 // step is what one leader has seen of one step. It has no clock: each reading counts as
@@ -102,42 +103,43 @@ func (s *step) add(r *reading) {
 
 // decide returns what follows from the readings so far. age is the time since the rollout's start.
 func (s *step) decide(age time.Duration) decision {
-	if reason := s.reasonToRollBack(); reason != "" {
-		return decision{fsm.RollBack, reason}
+	if reason := s.reasonToRollBack(); reason.Code != "" {
+		return decision{action: fsm.RollBack, reason: reason}
 	}
 	waitingFor := s.waitingFor()
 	switch {
 	case waitingFor == "" && s.isLast():
-		return decision{fsm.Proceed, s.reasonToPromote()}
+		return decision{action: fsm.Proceed, reason: s.reasonToPromote()}
 	case age >= time.Duration(s.rollout.MaxWait):
-		return s.giveUp(cmp.Or(waitingFor, "further steps"))
+		return s.giveUp()
 	case waitingFor == "":
 		return decision{action: fsm.Proceed}
 	default:
-		return decision{fsm.Wait, waitingFor}
+		return decision{waitingFor: waitingFor}
 	}
 }
 
 func (s *step) isLast() bool { return s.rollout.Step == len(s.rollout.Plan()) }
 
-// reasonToRollBack says why the canary must go back, or returns "".
-func (s *step) reasonToRollBack() string {
+// reasonToRollBack says why the canary must go back. Otherwise the reason has no code.
+func (s *step) reasonToRollBack() (reason registry.RolloutReason) {
 	if s.restIsBroken() {
-		return "" // Never go back to something worse.
+		return reason // Never go back to something worse.
 	}
 	restIsHealthy := s.restDownFor == 0
-	whileBroken := s.comparison.whileBroken.withClientErrors().canary
+	whileBroken := s.comparison.whileBroken.canary
 	keepsFailing := s.comparison.brokenInARow >= brokenReadings && whileBroken.count >= windowTries
 	switch {
 	case s.crashesMore() && s.canaryCrashes >= maxCrashes:
-		return fmt.Sprintf("its instances crashed or turned unhealthy %d times, and the rest's %d",
-			s.canaryCrashes, s.restCrashes)
+		reason.Code = registry.VerdictCrashes
+		reason.Canary.Crashes = s.canaryCrashes
+		reason.Rest.Crashes = s.restCrashes
+		return reason
 	case s.canaryDownFor >= maxUnhealthy && restIsHealthy:
-		return fmt.Sprintf("it has had no healthy instance for %s", maxUnhealthy)
+		return registry.RolloutReason{Code: registry.VerdictUnhealthy, Period: registry.Duration(maxUnhealthy)}
 	case s.restIsDead() && keepsFailing:
 		// At 0, the canary keeps the calls unless an older version is healthy.
-		return fmt.Sprintf("%.0f of its last %.0f calls got 4xx or failed, and the rest has no healthy instance",
-			whileBroken.failed, whileBroken.count)
+		return groups{canary: whileBroken}.reason(registry.VerdictFailsAlone)
 	}
 	return s.comparison.reasonToRollBack()
 }
@@ -223,30 +225,34 @@ func (s *step) restFailsMore(minExcess, maxP float64) bool {
 	return s.allSteps().withClientErrors().swapped().failsMore(minExcess, maxP)
 }
 
-func (s *step) reasonToPromote() string {
+func (s *step) reasonToPromote() registry.RolloutReason {
 	switch {
 	case s.restIsDead():
-		return "the rest has no healthy instance, so there was nothing to compare with"
+		return s.allSteps().reason(registry.VerdictBaselineDown)
 	case s.restIsBroken():
-		return "the rest fails most of its calls, and this version does not"
+		return s.allSteps().reason(registry.VerdictBaselineFailing)
 	default:
-		return fmt.Sprintf("it passed all steps, with %.0f successful calls", s.allSteps().canary.successful)
+		return s.allSteps().reason(registry.VerdictPassed)
 	}
 }
 
-func (s *step) giveUp(waitingFor string) decision {
-	reason := fmt.Sprintf("after --max-wait of %s, it was still waiting for %s", s.rollout.MaxWait, waitingFor)
+func (s *step) giveUp() decision {
+	decide := func(action fsm.RolloutAction, code registry.RolloutReasonCode) decision {
+		reason := s.allSteps().reason(code)
+		reason.Period = s.rollout.MaxWait
+		return decision{action: action, reason: reason}
+	}
 	// A canary at 0 still gets the calls of a dead rest. A failing one must lose them when the rest returns.
 	restIsGone := s.restIsDead() || s.restDownFor == s.elapsed
 	switch {
 	case restIsGone && !s.canaryFailsMost():
-		return decision{fsm.GiveUpAndKeepShare, reason + "; it keeps its share, because the rest is not healthy"}
+		return decide(fsm.GiveUpAndKeepShare, registry.VerdictBaselineDown)
 	case s.restIsWorse():
-		return decision{fsm.GiveUpAndKeepShare, reason + "; it keeps its share, because the rest does worse"}
+		return decide(fsm.GiveUpAndKeepShare, registry.VerdictBaselineFailing)
 	case s.allSteps().count() == 0:
-		return decision{fsm.GiveUp, reason + "; " + noReports}
+		return decide(fsm.GiveUp, registry.VerdictNoTraffic)
 	default:
-		return decision{fsm.GiveUp, reason}
+		return decide(fsm.GiveUp, registry.VerdictTimeout)
 	}
 }
 

@@ -41,8 +41,9 @@ type release struct {
 	events   []event
 
 	state   registry.RolloutState
-	after   string // the split
-	says    string // in the reason or a warning
+	after   string                     // the split
+	code    registry.RolloutReasonCode // empty for the usual one of the state
+	says    string                     // in the message or a warning
 	seconds int
 }
 
@@ -110,6 +111,9 @@ func TestVerdicts(t *testing.T) {
 		return func(c *cluster) { c.crash(version); c.register(version) }
 	}
 	oldDies := at(0, func(c *cluster) { c.setHealth("old", registry.Unhealthy) })
+	usualCodes := map[registry.RolloutState]registry.RolloutReasonCode{
+		promoted: registry.VerdictPassed, back: registry.VerdictFailures, undecided: registry.VerdictTimeout,
+	}
 
 	for name, test := range map[string]release{
 		"good": {tries: both, state: promoted, seconds: 30, says: "1080 successful calls"},
@@ -121,6 +125,7 @@ func TestVerdicts(t *testing.T) {
 		"a fifth gets 404": {
 			tries: reports{good, tried("new", api.ResultClientError, 45, 1), old},
 			state: back, seconds: 25, says: "4xx",
+			code: registry.VerdictClientErrors,
 		},
 		"a twentieth gets 404": {
 			tries: reports{good, tried("new", api.ResultClientError, 9, 1), old}, state: promoted, seconds: 30,
@@ -128,6 +133,7 @@ func TestVerdicts(t *testing.T) {
 		"slow": {
 			tries: reports{tried("new", api.ResultSuccess, 90, 10), old}, state: back, seconds: 30,
 			says: "median latency is 10ms",
+			code: registry.VerdictSlowMedian,
 		},
 		"slow by less than 5 ms": {
 			tries: reports{tried("new", api.ResultSuccess, 180, 4), old}, state: promoted, seconds: 30,
@@ -150,7 +156,10 @@ func TestVerdicts(t *testing.T) {
 		},
 		"both fail every call": {tries: reports{failed("new", 50), failed("old", 50)}, state: undecided, seconds: 420},
 
-		"no calls":  {state: undecided, seconds: 420, says: "--ingress"},
+		"no calls": {
+			state: undecided, seconds: 420, says: "--ingress",
+			code: registry.VerdictNoTraffic,
+		},
 		"few calls": {tries: reports{succeeded("new", 5), succeeded("old", 5)}, state: promoted, seconds: 400},
 		"too few calls": {
 			tries: reports{succeeded("new", 1), succeeded("old", 1)}, state: undecided, seconds: 420,
@@ -160,32 +169,41 @@ func TestVerdicts(t *testing.T) {
 		"a slow fix for a broken rest": {
 			tries: reports{tried("new", api.ResultSuccess, 20, 100), failed("old", 20), succeeded("old", 1)},
 			state: promoted, seconds: 30, says: "the rest fails most",
+			code: registry.VerdictBaselineFailing,
 		},
 		"a crashing fix for a broken rest": {
 			tries: reports{good, failed("old", 20)}, events: []event{every(9, crashAndReturn("new"))},
 			state: undecided, after: "new=10%", seconds: 420,
+			code: registry.VerdictBaselineFailing,
 		},
-		"the rest is dead": {events: []event{oldDies}, state: promoted, seconds: 30, says: "nothing to compare"},
+		"the rest is dead": {
+			events: []event{oldDies}, state: promoted, seconds: 30, says: "nothing to compare",
+			code: registry.VerdictBaselineDown,
+		},
 		"the rest is dead, and the fix fails": {
 			events: []event{oldDies}, tries: reports{failed("new", 9)}, state: back, seconds: 15,
+			code: registry.VerdictFailsAlone,
 		},
 		"the rest is worse": {
 			tries: reports{succeeded("new", 2), succeeded("old", 7), failed("old", 3)},
 			state: undecided, after: "new=50%", seconds: 420, says: "keeps its share",
+			code: registry.VerdictBaselineFailing,
 		},
 		"the breakers of the rest stay open": {
 			tries: reports{succeeded("new", 2)}, state: undecided, after: "new=50%", seconds: 420,
+			code: registry.VerdictBaselineFailing,
 		},
 		"the rest restarts": {
 			events: []event{
 				at(23, func(c *cluster) { c.deregister("old") }),
 				at(28, func(c *cluster) { c.register("old") }),
 			},
-			lastStep: both, state: undecided, seconds: 420,
+			lastStep: both, state: undecided, seconds: 420, code: registry.VerdictNoTraffic,
 		},
 
 		"crashes": {
 			tries: both, events: []event{every(9, crashAndReturn("new"))}, state: back, seconds: 30, says: "3 times",
+			code: registry.VerdictCrashes,
 		},
 		"one crash": {tries: both, events: []event{at(3, crashAndReturn("new"))}, state: promoted, seconds: 55},
 		"both crash": {
@@ -198,6 +216,7 @@ func TestVerdicts(t *testing.T) {
 				c.setHealth("new", registry.Unhealthy)
 				c.setHealth("new", registry.Healthy)
 			})},
+			code: registry.VerdictCrashes,
 		},
 		"restarts within its lease": {
 			tries: both, state: back, seconds: 20,
@@ -206,10 +225,12 @@ func TestVerdicts(t *testing.T) {
 				i.RegistrationID = fmt.Sprint(time.Now().Unix())
 				c.must(send(c, apiclient.Register(i)))
 			})},
+			code: registry.VerdictCrashes,
 		},
 		"restarts without an exit status": {
 			tries: both, state: back, seconds: 20,
 			events: []event{every(4, func(c *cluster) { c.deregister("new"); c.register("new") })},
+			code:   registry.VerdictCrashes,
 		},
 		"scales up and down": {
 			tries: both, state: promoted, seconds: 30,
@@ -222,6 +243,7 @@ func TestVerdicts(t *testing.T) {
 		"stops before its promotion": {
 			tries: both, events: []event{at(29, func(c *cluster) { c.deregister("new") })}, state: back, seconds: 55,
 			says: "no healthy instance for 30s",
+			code: registry.VerdictUnhealthy,
 		},
 		"starts late": {
 			events: []event{
@@ -247,7 +269,10 @@ func TestVerdicts(t *testing.T) {
 		},
 
 		"after a canary by hand": {before: split{"old": 95, "new": 5}, tries: both, state: promoted, seconds: 30},
-		"has all calls already":  {before: split{"new": 100}, state: promoted},
+		"has all calls already": {
+			before: split{"new": 100}, state: promoted,
+			code: registry.VerdictOnlyVersion,
+		},
 		"beside a broken beta": {
 			before: split{"beta": 20, "next": 0}, events: []event{at(0, func(c *cluster) { c.register("beta") })},
 			tries: reports{good, old, failed("beta", 9000)},
@@ -262,9 +287,12 @@ func TestVerdicts(t *testing.T) {
 				r := c.rollout()
 				if r.State != test.state || seconds != test.seconds {
 					t.Errorf("got %s after %d s, want %s after %d s: %s",
-						r.State, seconds, test.state, test.seconds, r.Reason)
+						r.State, seconds, test.state, test.seconds, r.Message)
 				}
-				if said := r.Reason + "; " + warnings; !strings.Contains(said, test.says) {
+				if want := cmp.Or(test.code, usualCodes[test.state]); r.Reason.Code != want {
+					t.Errorf("got the reason %s, want %s", r.Reason.Code, want)
+				}
+				if said := r.Message + "; " + warnings; !strings.Contains(said, test.says) {
 					t.Errorf("got %q, want %q", said, test.says)
 				}
 				after := "new=0%"

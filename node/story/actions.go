@@ -3,20 +3,21 @@ package story
 import (
 	"slices"
 
+	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/history"
 )
 
-// action is what a transition means to a reader.
+// action is what the transition of an instance means to a reader.
 type action uint8
 
 const (
 	started   action = iota
 	upgraded         // registered again with another version
-	takenOver        // registered again by another process, while it seemed to run
+	takenOver        // registered by another process, although the previous one had not deregistered
 	updated
 	stopped
-	finished // exited by itself without an error
-	crashed
+	exited
+	failedToStart
 	lostHeartbeats
 	turnedUnhealthy
 	turnedHealthy
@@ -26,35 +27,29 @@ const (
 	leftMaintenance
 	restored
 	removedByRestore
-
-	// These actions have no instance.
-	changedPolicy
-	rolloutStep    // began a rollout, or its next step
-	rolloutVerdict // ended a rollout
 )
 
 func actionOf(t *history.Transition) action {
 	switch t.Cause.Rule {
-	case history.RulePolicy:
-		return changedPolicy
-	case history.RuleRollout:
-		if t.Cause.Stage == history.StageStarted || t.Cause.Stage == history.StageProceeded {
-			return rolloutStep
-		}
-		return rolloutVerdict
 	case history.RuleRegistered:
 		return registrationAction(t)
+	case history.RuleDeregistered:
+		return stopped
+	case history.RuleExited:
+		return exited
+	case history.RuleStartFailed:
+		return failedToStart
+	case history.RuleLeaseReaped:
+		return removed
 	case history.RuleMaintenance:
 		if t.To == history.ConditionMaintenance {
 			return enteredMaintenance
 		}
 		return leftMaintenance
-	}
-
-	switch {
-	case t.To == history.ConditionAbsent:
-		return removalAction(t)
-	case t.Cause.Rule == history.RuleRestored:
+	case history.RuleRestored:
+		if t.To == history.ConditionAbsent {
+			return removedByRestore
+		}
 		return restored
 	default:
 		return healthAction(t)
@@ -62,36 +57,17 @@ func actionOf(t *history.Transition) action {
 }
 
 func registrationAction(t *history.Transition) action {
-	isNewProcess := t.Cause.HasChanged(history.ProcessField)
 	switch {
 	case t.From == history.ConditionAbsent:
 		return started
-	case t.Cause.HasChanged(history.VersionField):
+	case slices.ContainsFunc(t.Cause.Changes, history.FieldChange.IsVersion):
 		return upgraded
-	case isNewProcess && t.From == history.ConditionUnhealthy:
-		return started // The history already has the failure of the old process.
-	case isNewProcess:
+	case t.Cause.NewProcess:
 		return takenOver
 	case len(t.Cause.Changes) == 0:
 		return healthAction(t)
 	default:
 		return updated
-	}
-}
-
-func removalAction(t *history.Transition) action {
-	switch t.Cause.Rule {
-	case history.RuleExited:
-		if t.Cause.Evidence == "status 0" {
-			return finished
-		}
-		return crashed
-	case history.RuleLeaseReaped:
-		return removed
-	case history.RuleRestored:
-		return removedByRestore
-	default:
-		return stopped
 	}
 }
 
@@ -113,7 +89,33 @@ func (a action) restartsChecks() bool {
 	return slices.Contains([]action{started, upgraded, takenOver, updated}, a)
 }
 
-// isLoss reports whether the action takes the instance out of discovery, until it starts or recovers.
+// isLoss reports whether the instance is out of discovery after the action, until it starts or recovers.
 func (a action) isLoss() bool {
-	return slices.Contains([]action{stopped, finished, crashed, lostHeartbeats, turnedUnhealthy}, a)
+	return slices.Contains([]action{stopped, exited, failedToStart, lostHeartbeats, turnedUnhealthy}, a)
+}
+
+// occurrences returns how many changes a transition stands for, which is more than one in a crash loop.
+func occurrences(t *history.Transition) int {
+	if exit := t.Cause.Exit; exit != nil {
+		return exit.Count
+	}
+	return 1
+}
+
+// crashes returns how many crashes a transition proves: its supervisor has reported a failure, or
+// another process has found the instance still registered. Missing heartbeats prove none, because
+// the process may be paused or cut off.
+func crashes(t *history.Transition) int {
+	hasFailed := t.Cause.Exit != nil && t.Cause.Exit.Failed()
+	if hasFailed || actionOf(t) == takenOver {
+		return occurrences(t)
+	}
+	return 0
+}
+
+// isWriteOfSiteSync reports whether a sync has registered or deregistered a copy from another site.
+// Nothing has started or stopped then, and the failover has records of its own.
+func isWriteOfSiteSync(t *history.Transition) bool {
+	isWrite := t.Cause.Rule == history.RuleRegistered || t.Cause.Rule == history.RuleDeregistered
+	return isWrite && sitecopy.Site(t.ID) != ""
 }

@@ -27,7 +27,7 @@ func TestFailoverIsOneEventWhileItsCopiesChange(t *testing.T) {
 		00:01 failover | q failed over, and was served from north and west for 5 minutes
 		05:04 change | q 1: q2 started
 		05:08 change | q 1: q2 stopped
-		05:09 failover | q failed over, and is still served from west
+		05:09 failover | q failed over, and is served from west
 		2 failovers and 1 crash`,
 		func(s *script) {
 			s.crash("q1")
@@ -45,7 +45,7 @@ func TestFailoverIsOneEventWhileItsCopiesChange(t *testing.T) {
 
 func TestServiceOfTheOtherSiteIsNoFailover(t *testing.T) {
 	wantStory(t, `
-		00:00 change | s is still served from west`,
+		00:00 change | s is served from west`,
 		func(s *script) { s.copyFrom("west", "s1") })
 }
 
@@ -68,35 +68,14 @@ func TestFailoverShowsInEachPeriodThatItOverlaps(t *testing.T) {
 
 func TestFailoverWhoseBeginningHasLeftTheHistory(t *testing.T) {
 	wantStory(t, `
-		00:00 change | s is still served from west; that began earlier than the history shows`,
-		func(s *script) {
-			s.instances[copyID("west", "s1")] = copyOf("west", "s1")
-			s.copyFrom("west", "s2")
-			s.stop(copyID("west", "s2"))
-		})
-}
-
-// The limits for one instance remove its oldest transitions, and leave older ones of other instances.
-func TestCopyWithALostRegistrationDoesNotExtendAnEarlierFailover(t *testing.T) {
-	wantStory(t, `
-		00:00 change | s was served from west for 1 second
-		50:02 change | s was served from west; that began earlier than the history shows`,
-		func(s *script) {
-			s.copyFrom("west", "s1")
-			s.stop(copyID("west", "s1"))
-			s.wait(50 * time.Minute)
-			s.instances[copyID("west", "s2")] = copyOf("west", "s2")
-			s.stop(copyID("west", "s2"))
-		})
-}
-
-func TestCopiesOlderThanTheHistoryEndOneFailover(t *testing.T) {
-	wantStory(t, `
-		00:00 failover | q was served from west; that began earlier than the history shows
+		00:02 failover | q is no longer served from west
 		1 failover`,
 		func(s *script) {
-			for _, id := range []string{"q1", "q2", "q3"} {
+			ids := []string{"q1", "q2", "q3"}
+			for _, id := range ids {
 				s.instances[copyID("west", id)] = copyOf("west", id)
+			}
+			for _, id := range ids {
 				s.stop(copyID("west", id))
 			}
 		})

@@ -26,44 +26,41 @@ var resultWords = map[api.Result]string{
 
 // incidentSeries is an incident with its relapses.
 type incidentSeries struct {
-	incidents   []*history.Incident // the latest record of each
-	transitions []*history.Transition
+	incidents []*history.Incident // the latest record of each
+	records   []history.Record
 }
 
 func (s *incidentSeries) last() *history.Incident { return s.incidents[len(s.incidents)-1] }
 
 // incidentEvents returns the incidents that overlap the period.
-func incidentEvents(source Source) (events []event) {
-	for _, s := range incidentSeriesOf(source.Incidents) {
+func incidentEvents(changes []*history.IncidentChange, period Period) (events []event) {
+	overlaps := func(i *history.Incident) bool {
+		return period.overlapsOpen(time.Unix(0, i.Begin), time.Unix(0, i.End), i.IsOpen())
+	}
+	for _, s := range incidentSeriesOf(changes) {
 		first := s.incidents[0]
 		e := event{
-			kind:        api.KindIncident,
-			service:     first.Service,
-			begin:       time.Unix(0, first.Begin),
-			end:         time.Unix(0, s.last().End),
-			ongoing:     s.last().IsOpen(),
-			count:       1,
-			transitions: s.transitions,
-			sentence:    s.sentence,
+			kind:    api.KindIncident,
+			service: first.Service,
+			begin:   time.Unix(0, first.Begin),
+			end:     time.Unix(0, s.last().End),
+			ongoing: s.last().IsOpen(),
+			count:   1,
+			records: s.records,
+			message: s.message,
 		}
-		if slices.ContainsFunc(s.incidents, source.overlaps) {
+		if slices.ContainsFunc(s.incidents, overlaps) {
 			events = append(events, e)
 		}
 	}
 	return events
 }
 
-func (s Source) overlaps(i *history.Incident) bool {
-	endsBefore := i.Ended && time.Unix(0, i.End).Before(s.Since)
-	beginsAfter := !s.Until.IsZero() && time.Unix(0, i.Begin).After(s.Until)
-	return !endsBefore && !beginsAfter
-}
-
-func incidentSeriesOf(transitions []*history.Transition) (all []*incidentSeries) {
+func incidentSeriesOf(changes []*history.IncidentChange) (all []*incidentSeries) {
 	latest := map[string]*incidentSeries{}
-	for _, t := range transitions {
-		incident := t.Cause.Incident
-		s := latest[t.Service]
+	for _, c := range changes {
+		incident := &c.Incident
+		s := latest[c.Service]
 		switch {
 		case s != nil && s.last().IsOpen():
 			s.incidents[len(s.incidents)-1] = incident // It is the record of the end.
@@ -71,10 +68,10 @@ func incidentSeriesOf(transitions []*history.Transition) (all []*incidentSeries)
 			s.incidents = append(s.incidents, incident)
 		default:
 			s = &incidentSeries{incidents: []*history.Incident{incident}}
-			latest[t.Service] = s
+			latest[c.Service] = s
 			all = append(all, s)
 		}
-		s.transitions = append(s.transitions, t)
+		s.records = append(s.records, c)
 	}
 	return all
 }
@@ -86,7 +83,7 @@ func isRelapse(before, after *history.Incident) bool {
 	return isSoon && hasSameCause
 }
 
-func (s *incidentSeries) sentence() string {
+func (s *incidentSeries) message() string {
 	text := s.last().Service + ": " + describeIncidents(s.incidents...)
 	if s.last().IsOpen() {
 		text += "; the incident is still open"

@@ -2,8 +2,10 @@ package story
 
 import (
 	"fmt"
-	"strings"
+	"slices"
+	"time"
 
+	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -12,7 +14,6 @@ var verbs = map[action]string{
 	started:            "started",
 	takenOver:          "started again without having deregistered",
 	stopped:            "stopped",
-	finished:           "exited with status 0",
 	lostHeartbeats:     "stopped sending heartbeats",
 	turnedHealthy:      "turned healthy",
 	turnedUnknown:      "had no known status",
@@ -23,29 +24,38 @@ var verbs = map[action]string{
 	removedByRestore:   "left the registry with the restore of a backup",
 }
 
-// instanceSentence returns, for example, "payments 2.4 started on 3 machines", or "payments 2.3: p2
-// crashed with SIGKILL, and was back after 3 seconds".
-func (g *group) instanceSentence() string {
+// transitionMessage returns, for example, "payments 2.3: p2 failed a health check (http: status 503)".
+func transitionMessage(t *history.Transition) string {
+	text := subjectOf(t.Service, t.Version) + ": " + t.ID + " " + verbOf(t)
+	return text + repetitions(occurrences(t), timeOf(t).Sub(beginOf(t))) + inParentheses(details(t))
+}
+
+// message returns, for example, "payments 2.4 started on 3 machines", or "payments 2.3: p2 crashed
+// with SIGKILL, and was back after 3 seconds".
+func (g *group) message() string {
+	subject := subjectOf(g.service, g.version)
 	ids := distinct(g.main, idOf)
 	machines := len(distinct(g.main, addressOf))
-	isRepeated := len(g.main) > len(ids)
 	isOnePerMachine := machines > 1 && machines == len(ids)
+	verb := verbOf(g.first())
+	if g.isRestart() {
+		verb = "restarted"
+	}
 
 	var text string
 	switch {
 	case g.action == started && isOnePerMachine:
-		text = fmt.Sprintf("%s started on %s", g.subject(), countOf(machines, "machine"))
+		text = fmt.Sprintf("%s started on %s", subject, countOf(machines, "machine"))
 	case len(ids) == 1:
-		text = fmt.Sprintf("%s: %s %s", g.subject(), ids[0], g.verb())
+		text = fmt.Sprintf("%s: %s %s", subject, ids[0], verb)
 	default:
-		text = fmt.Sprintf("%s: %s %s", g.subject(), countOf(len(ids), "instance"), g.verb())
+		text = fmt.Sprintf("%s: %s %s", subject, countOf(len(ids), "instance"), verb)
 	}
-	if isRepeated {
-		period := timeOf(g.main[len(g.main)-1]).Sub(timeOf(g.first()))
-		text += fmt.Sprintf(", %d times in %s", len(g.main), durationWords(period))
+	if count := sumOf(g.main, occurrences); count > len(ids) {
+		text += repetitions(count, timeOf(g.main[len(g.main)-1]).Sub(g.begin()))
 	}
-	if reason := g.reason(); reason != "" {
-		text += " (" + reason + ")"
+	if slices.Contains([]action{turnedUnhealthy, turnedUnknown, removed, enteredMaintenance}, g.action) {
+		text += inParentheses(details(g.first())) // For the other actions, the verb says enough.
 	}
 	return joined(text, ", and ", g.outcome(len(ids)))
 }
@@ -53,19 +63,43 @@ func (g *group) instanceSentence() string {
 // isRestart reports whether all instances of the group were stopped and are back.
 func (g *group) isRestart() bool { return g.action == stopped && g.returned == len(g.main) }
 
-func (g *group) verb() string {
-	cause := g.first().Cause
-	switch {
-	case g.isRestart():
-		return "restarted"
-	case g.action == crashed:
-		return "crashed with " + strings.TrimPrefix(cause.Evidence, "killed by ")
-	case g.action == turnedUnhealthy:
-		return unhealthyVerb(cause.Rule)
-	case g.action == updated, g.action == upgraded:
-		return "changed " + describeChanges(cause.Changes)
+func repetitions(count int, period time.Duration) string {
+	if count == 1 {
+		return ""
+	}
+	return fmt.Sprintf(", %d times in %s", count, durationWords(period))
+}
+
+func inParentheses(text string) string {
+	if text == "" {
+		return ""
+	}
+	return " (" + text + ")"
+}
+
+func verbOf(t *history.Transition) string {
+	switch a := actionOf(t); a {
+	case exited:
+		return exitVerb(t.Cause.Exit, "")
+	case failedToStart:
+		return exitVerb(t.Cause.Exit, " at startup")
+	case turnedUnhealthy:
+		return unhealthyVerb(t.Cause.Rule)
+	case updated, upgraded:
+		return "changed " + describeChanges(t.Cause.Changes)
 	default:
-		return verbs[g.action]
+		return verbs[a]
+	}
+}
+
+func exitVerb(exit *history.Exit, when string) string {
+	switch {
+	case exit.Signal != "":
+		return fmt.Sprintf("crashed%s with %s", when, exit.Signal)
+	case exit.Failed():
+		return fmt.Sprintf("crashed%s with status %d", when, exit.Status)
+	default:
+		return fmt.Sprintf("exited%s with status 0", when)
 	}
 }
 
@@ -82,13 +116,34 @@ func unhealthyVerb(rule history.Rule) string {
 	}
 }
 
-// reason returns the evidence if it adds something to the verb.
-func (g *group) reason() string {
-	switch g.action {
-	case turnedUnhealthy, turnedUnknown, removed, enteredMaintenance:
-		return g.evidence
+// details returns what a transition has recorded beyond its action, such as "http: connection refused".
+func details(t *history.Transition) string {
+	c := t.Cause
+	switch {
+	case c.Rule == history.RuleLeaseExpired:
+		return joined(c.Check, ": ", silence(c))
+	case c.Rule == history.RuleLeaseRevived:
+		return "a heartbeat arrived"
+	case c.Rule == history.RuleLeaseReaped && c.Check != "":
+		return fmt.Sprintf("%s: the check has been unhealthy for more than %s", c.Check, c.Period)
+	case c.Rule == history.RuleLeaseReaped:
+		return fmt.Sprintf("lease expired more than %s ago", c.Period)
+	case c.Host != "":
+		return joined("host "+c.Host, ": ", c.Text)
 	default:
-		return ""
+		return joined(c.Check, ": ", c.Text)
+	}
+}
+
+func silence(c *history.Cause) string {
+	text := fmt.Sprintf("no heartbeat for %s", c.Period)
+	switch c.Since {
+	case operation.SinceElection:
+		return text + " since the election of the leader"
+	case operation.SinceNodeLost:
+		return text + " since the node that forwarded the last one became unreachable"
+	default:
+		return text
 	}
 }
 
@@ -100,6 +155,9 @@ func (g *group) outcome(instances int) string {
 	latest := map[string]history.Condition{}
 	for _, t := range g.all {
 		latest[t.ID] = t.To
+		if t.Cause.Exit != nil {
+			latest[t.ID] = history.ConditionAbsent // Another process may have the instance.
+		}
 	}
 	back := 0
 	for _, condition := range latest {
@@ -108,18 +166,19 @@ func (g *group) outcome(instances int) string {
 		}
 	}
 
-	wasConfirmedByLease := g.action == turnedUnhealthy && g.last().Cause.IsLostHeartbeat()
-	isStarting := instances == 1 && actionOf(g.last()) == started
+	last := actionOf(g.last())
+	isStarting := instances == 1 && last.restartsChecks()
+	hasEnded := last != g.action && slices.Contains([]action{lostHeartbeats, stopped}, last)
 	switch {
 	case back == 0 && isStarting:
 		return "started again"
-	case back == 0 && wasConfirmedByLease:
-		return verbs[lostHeartbeats]
+	case back == 0 && hasEnded:
+		return verbs[last]
 	case back == 0:
 		return ""
 	case back < instances:
 		return fmt.Sprintf("%d came back", back)
-	case len(g.main) == 1:
+	case sumOf(g.main, occurrences) == 1:
 		return "was back after " + durationWords(g.duration())
 	default:
 		return "came back"

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -64,28 +63,21 @@ func (g *group) suggestsMachineFailure() bool {
 }
 
 func (f *machineFailure) event() event {
-	e := event{kind: api.KindUnhealthy, count: len(f.losses), sentence: f.sentence}
-	crashes := 0
+	var all []*history.Transition
 	for _, g := range f.groups {
-		e.transitions = append(e.transitions, g.all...)
-		if g.kind() == api.KindCrash {
-			crashes += g.count()
-		}
+		all = append(all, g.all...)
 	}
-	if crashes > 0 {
-		e.kind = api.KindCrash
-		e.count = crashes
-	}
-	slices.SortStableFunc(e.transitions, func(a, b *history.Transition) int { return timeOf(a).Compare(timeOf(b)) })
-	e.begin = timeOf(e.transitions[0])
-	e.end = timeOf(e.transitions[len(e.transitions)-1])
+	slices.SortStableFunc(all, func(a, b *history.Transition) int { return timeOf(a).Compare(timeOf(b)) })
+	e := event{begin: timeOf(all[0]), end: timeOf(all[len(all)-1]), records: asRecords(all), message: f.message}
+	e.kind, e.count = kindOf(f.losses, all)
 	return e
 }
 
-func (f *machineFailure) sentence() string {
+func (f *machineFailure) message() string {
 	services := wordList(distinct(f.losses, serviceOf))
-	text := fmt.Sprintf("%d instances at %s turned unhealthy: %s", len(f.losses), f.losses[0].Address, services)
-	if reasons := distinct(f.losses, evidence); len(reasons) == 1 && reasons[0] != "" {
+	instances := distinct(f.losses, func(t *history.Transition) string { return t.Service + "/" + t.ID })
+	text := fmt.Sprintf("%d instances at %s turned unhealthy: %s", len(instances), f.losses[0].Address, services)
+	if reasons := distinct(f.losses, details); len(reasons) == 1 && reasons[0] != "" {
 		text += " (" + reasons[0] + ")"
 	}
 	back := 0

@@ -1,149 +1,185 @@
 package story
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
 )
 
-func (g *group) sentence() string {
-	switch g.action {
-	case changedPolicy:
-		return g.policySentence()
-	case rolloutStep:
-		return g.rolloutSentence()
-	case rolloutVerdict:
-		return g.subject() + " " + verdict(g.first().Cause)
+// message describes one record. Unless it is about the cluster, it begins with the service.
+func message(r history.Record) string {
+	switch r := r.(type) {
+	case *history.Transition:
+		return transitionMessage(r)
+	case *history.PolicyChange:
+		return policyMessage(r)
+	case *history.RolloutChange:
+		return rolloutMessage(r)
+	case *history.IncidentChange:
+		return r.Service + ": " + describeIncidents(&r.Incident)
+	case *history.Failover:
+		return failoverMessage(r)
+	case *history.ClusterChange:
+		return clusterMessage(r)
 	default:
-		return g.instanceSentence()
+		return ""
 	}
 }
 
-// subject returns "payments 2.4", or "payments" for instances without a version.
-func (g *group) subject() string { return joined(g.service, " ", g.version) }
+// subjectOf returns "payments 2.4", or "payments" without a version.
+func subjectOf(service, version string) string { return joined(service, " ", version) }
 
-func (g *group) rolloutSentence() string {
-	progress := fmt.Sprintf(", and had %s of the calls", g.last().Cause.Evidence)
-	if len(g.all) > 1 {
-		progress += " after " + durationWords(g.duration())
+// failoverMessage returns, for example, "payments failed over, and was served from west for 3 minutes".
+func failoverMessage(f *history.Failover) string {
+	text := f.Service
+	if !f.RemoteOnly {
+		text += " failed over, and"
 	}
+	switch sites := wordList(f.Sites); {
+	case !f.Ended:
+		return text + " is served from " + sites
+	case f.Begin == 0:
+		return f.Service + " is no longer served from " + sites
+	default:
+		return text + " was served from " + sites + " for " + durationWords(time.Duration(f.Time-f.Begin))
+	}
+}
+
+func clusterMessage(c *history.ClusterChange) string {
+	if c.Action == history.ActionRestored {
+		return "the registry was restored from a backup"
+	}
+	text := joined("Muster", " ", c.Start.Version) + " started on " + c.Start.Node
+	if c.Start.AfterCrash {
+		text += " after a crash"
+	}
+	return text
+}
+
+func policyMessage(p *history.PolicyChange) string {
 	switch {
-	case g.first().Cause.Stage != history.StageStarted:
-		return g.subject() + " continued its rollout" + progress
-	case len(g.all) == 1:
-		return g.subject() + " began its rollout"
-	default:
-		return g.subject() + " began its rollout" + progress
+	case p.Deleted:
+		return p.Service + ": the policy was deleted"
+	case len(p.Changes) == 0:
+		return p.Service + ": the policy was written without a change"
 	}
-}
-
-func verdict(cause *history.Cause) string {
-	switch cause.Stage {
-	case history.StagePromoted:
-		return "promoted: " + cause.Evidence
-	case history.StageRolledBack:
-		return "rolled back: " + cause.Evidence
-	default:
-		return "undecided: " + cause.Evidence
-	}
-}
-
-func (g *group) policySentence() string {
-	cause := g.first().Cause
-	switch {
-	case cause.Evidence != "":
-		return g.service + ": the policy was " + cause.Evidence
-	case len(cause.Changes) == 0:
-		return g.service + ": the policy was written without a change"
-	}
-
 	var parts []string
-	for _, change := range cause.Changes {
+	for _, change := range p.Changes {
 		parts = append(parts, describePolicyChange(change))
 	}
-	return g.service + ": " + strings.Join(parts, "; ")
+	return p.Service + ": " + strings.Join(parts, "; ")
 }
 
 func describePolicyChange(c history.FieldChange) string {
 	switch {
-	case c.Field == "routes":
+	case c.Field == history.FieldMore:
+		return fmt.Sprintf("%v more changed", c.New)
+	case c.Field == history.FieldRoutes:
 		return "the routes changed"
-	case c.Field == "access":
-		return describeAccess(c.New)
-	case c.New == "":
-		return fmt.Sprintf("the %s was removed", fieldWords(c.Field))
-	case c.Field == "split":
-		return "the split gave " + describeSplit(c.New)
-	case c.Old == "":
-		return fmt.Sprintf("the %s was set to %s", fieldWords(c.Field), c.New)
+	case c.Field == history.FieldEnforce && c.New == true:
+		return "the access rules were enforced"
+	case c.Field == history.FieldEnforce:
+		return "the access rules were no longer enforced"
+	case c.Field == history.FieldAllow && c.New != nil:
+		return c.Key + " was added to the allowed callers"
+	case c.Field == history.FieldAllow:
+		return c.Key + " was removed from the allowed callers"
+	case c.New == nil:
+		return fmt.Sprintf("the %s was removed", fieldWords(c))
+	case c.Old == nil:
+		return fmt.Sprintf("the %s was set to %s", fieldWords(c), valueWords(c.New))
 	default:
-		return fmt.Sprintf("the %s changed from %s to %s", fieldWords(c.Field), c.Old, c.New)
+		return fmt.Sprintf("the %s changed from %s to %s", fieldWords(c), valueWords(c.Old), valueWords(c.New))
 	}
-}
-
-// describeAccess takes the result of [registry.Access.String].
-func describeAccess(rules string) string {
-	if rules == "" {
-		return "the access rules were removed"
-	}
-	enforcement, callers, _ := strings.Cut(rules, ": ")
-	return fmt.Sprintf("the access rules were set to allow %s (%s)", callers, enforcement)
-}
-
-// describeSplit turns the result of [registry.Split.String] into "25% to version 2.4".
-func describeSplit(split string) string {
-	var parts []string
-	for entry := range strings.FieldsSeq(split) {
-		version, share, isComplete := strings.Cut(entry, "=")
-		switch {
-		case !isComplete: // The text was shortened, or a version has a space.
-			return split
-		case version == `""`:
-			parts = append(parts, share+" to the instances without a version")
-		default:
-			parts = append(parts, share+" to version "+version)
-		}
-	}
-	return english.WordSeries(parts, "and")
 }
 
 // describeChanges returns, for example, "the port from 80 to 81 and the checks".
 func describeChanges(changes []history.FieldChange) string {
 	var parts []string
 	for _, c := range changes {
-		part := "the " + fieldWords(c.Field)
+		part := "the " + fieldWords(c)
 		switch {
-		case c.Field == history.ProcessField:
-			continue // A new version implies a new process.
-		case c.Old != "" && c.New != "":
-			part += " from " + c.Old + " to " + c.New
-		case c.Old != "":
-			part += " from " + c.Old + " to none"
-		case c.New != "":
-			part += " to " + c.New
+		case c.Field == history.FieldMore:
+			part = fmt.Sprintf("%v more", c.New)
+		case c.Field == history.FieldTags && c.New != nil:
+			part += " (added)"
+		case c.Field == history.FieldTags:
+			part += " (removed)"
+		case c.Old != nil:
+			part += " from " + valueWords(c.Old) + " to " + valueWords(c.New)
+		case c.New != nil:
+			part += " to " + valueWords(c.New)
 		}
 		parts = append(parts, part)
 	}
 	return english.WordSeries(parts, "and")
 }
 
-var fieldSeparators = strings.NewReplacer(".", " ", "_", " ")
+// fieldNames has the fields that are not called like their path.
+var fieldNames = map[history.Field]string{
+	history.FieldTTL:             "lease ttl",
+	history.FieldDeregisterAfter: "lease's deregister_after",
+	history.FieldTags:            "tag",
+	history.FieldStickyHeader:    "sticky header",
+	history.FieldStickyCookie:    "sticky cookie",
+	history.FieldPinHeader:       "pin header",
+	history.FieldTryTimeout:      "try timeout",
+	history.FieldRetries:         "number of retries",
+	history.FieldSplit:           "share of version",
+}
 
-// fieldWords turns the JSON name of a field into words.
-func fieldWords(field string) string {
-	switch field {
-	case history.VersionField:
+func fieldWords(c history.FieldChange) string {
+	switch {
+	case c.IsVersion():
 		return "version"
-	case "retries":
-		return "number of retries"
-	case "…":
-		return "values of further fields"
+	case c.Field == history.FieldSplit && c.Key == "":
+		return "share of the instances without a version"
+	default:
+		return joined(cmp.Or(fieldNames[c.Field], string(c.Field)), " ", c.Key)
 	}
-	if key, isMetadata := strings.CutPrefix(field, "metadata."); isMetadata {
-		return "metadata " + key
+}
+
+func valueWords(value any) string {
+	switch value := value.(type) {
+	case nil:
+		return "none"
+	case string:
+		return cmp.Or(value, `""`)
+	case float64:
+		return fmt.Sprintf("%g%%", value)
+	default:
+		return fmt.Sprint(value)
 	}
-	return fieldSeparators.Replace(field)
+}
+
+// defaultOperator is the name that the certificate of an operator has unless somebody chose another.
+const defaultOperator = "operator"
+
+// clientName returns a short name such as "token ci", "operator anna" or "anna@laptop", or "" for nil.
+// In a secure cluster, it has nothing that the client says about itself.
+func clientName(c *codec.Client) string {
+	switch {
+	case c == nil:
+		return ""
+	case c.TokenID != "":
+		return "token " + c.Name
+	case c.Name == defaultOperator:
+		return "operator"
+	case c.Name != "":
+		return "operator " + c.Name
+	}
+
+	// The SDK and the command line send the user agent "application (user@host)".
+	_, comment, _ := strings.Cut(c.UserAgent, "(")
+	comment, _, _ = strings.Cut(comment, ")")
+	if strings.Contains(comment, "@") {
+		return comment
+	}
+	return c.Address
 }

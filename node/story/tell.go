@@ -1,6 +1,7 @@
 package story
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -10,66 +11,67 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// maxTransitions is how many of its transitions an event shows.
+// maxTransitions is how many of its records an event shows.
 const maxTransitions = 10
 
-// Source is what has happened in a period. All its lists have the oldest first.
-type Source struct {
-	Since, Until time.Time // zero for no limit
+// Period is the time whose events are requested. A zero time leaves that end open.
+type Period struct{ Since, Until time.Time }
 
-	Transitions []*history.Transition // also outside of the period
-	Incidents   []*history.Transition // likewise
-	Cluster     []api.ClusterEvent    // within the period
-
-	// HealthyCopies returns a new set with the IDs of the healthy copies from other sites that a service
-	// has now.
-	HealthyCopies func(service string) map[string]bool
+func (p Period) overlaps(begin, end time.Time) bool {
+	beginsAfter := !p.Until.IsZero() && begin.After(p.Until)
+	return !beginsAfter && !end.Before(p.Since)
 }
 
-// transitionsToGroup returns the transitions before and within the period, without those of syncs.
-func (s Source) transitionsToGroup() (earlier, within []*history.Transition) {
-	for _, t := range s.Transitions {
-		switch {
-		case isWriteOfSiteSync(t):
-		case timeOf(t).Before(s.Since):
-			earlier = append(earlier, t)
-		case s.Until.IsZero() || !timeOf(t).After(s.Until):
-			within = append(within, t)
-		}
+// overlapsOpen is like overlaps for something that may still go on.
+func (p Period) overlapsOpen(begin, end time.Time, isOpen bool) bool {
+	if isOpen {
+		p.Since = time.Time{}
 	}
-	return earlier, within
+	return p.overlaps(begin, end)
 }
 
-// event is an [api.HistoryEvent] without its sentence, which only few events of a long history need.
+// event is an [api.HistoryEvent] without its message, which only few events of a long history need.
 type event struct {
-	kind        api.HistoryKind
-	service     string
-	begin, end  time.Time
-	ongoing     bool
-	count       int // what it adds to the summary
-	transitions []*history.Transition
-	sentence    func() string
+	kind             api.HistoryKind
+	service, version string
+	begin, end       time.Time
+	ongoing          bool
+	count            int // what it adds to the summary
+	records          []history.Record
+	message          func() string
 }
 
-// Tell returns the newest events, at most limit of them. If the period has a beginning, the limit
-// applies to each kind, so that routine changes can't hide an incident. The caller sets Index and
-// CompleteSince.
-func Tell(source Source, limit int) api.HistoryEventList {
-	machines, groups := splitOffMachines(groupTransitions(source.transitionsToGroup()))
-	var events []event
-	for _, g := range groups {
-		events = append(events, g.event())
+// singleEvent returns the event that consists of one record.
+func singleEvent(kind api.HistoryKind, r history.Record) event {
+	return event{
+		kind:    kind,
+		service: r.Head().Service,
+		begin:   timeOf(r),
+		end:     timeOf(r),
+		count:   1,
+		records: []history.Record{r},
+		message: func() string { return message(r) },
 	}
-	events = slices.Concat(events, machines, incidentEvents(source), failoverEvents(source), nodeEvents(source.Cluster))
+}
 
-	// Events with the same time keep the order of the log.
-	slices.SortStableFunc(events, func(a, b event) int { return a.begin.Compare(b.begin) })
+// Tell returns the newest events of a period, at most limit of them. If the period has a beginning,
+// the limit applies to each kind, so that routine changes can't hide an incident. The records have the
+// oldest first, and must include those outside the period. The caller sets Index and CompleteSince.
+func Tell(records []history.Record, period Period, limit int) api.HistoryEventList {
+	events := eventsOf(records, period)
+	slices.SortStableFunc(events, func(a, b event) int {
+		if order := a.begin.Compare(b.begin); order != 0 {
+			return order
+		}
+		return cmp.Compare(a.records[0].Head().Index, b.records[0].Head().Index)
+	})
 
-	list := api.HistoryEventList{Summary: summarize(events), Events: []api.HistoryEvent{}}
+	list := api.HistoryEventList{Counts: countEvents(events), Events: []api.HistoryEvent{}}
+	list.Summary = summarize(list.Counts)
 	byKind := map[api.HistoryKind]int{}
 	for _, e := range slices.Backward(events) {
 		listed := byKind[e.kind]
-		if source.Since.IsZero() {
+		if period.Since.IsZero() {
 			listed = len(list.Events)
 		}
 		if listed == limit {
@@ -82,57 +84,146 @@ func Tell(source Source, limit int) api.HistoryEventList {
 	return list
 }
 
+// eventsOf returns the events that overlap a period, in no particular order.
+func eventsOf(records []history.Record, period Period) (events []event) {
+	instances := newGrouper()
+	var rollouts []*history.RolloutChange
+	var incidents []*history.IncidentChange
+	var failovers []*history.Failover
+	for _, r := range records {
+		isWithin := period.overlaps(timeOf(r), timeOf(r))
+		switch r := r.(type) {
+		case *history.Transition:
+			if period.overlaps(beginOf(r), timeOf(r)) && !isWriteOfSiteSync(r) {
+				instances.add(r)
+			}
+		case *history.PolicyChange:
+			if isWithin {
+				events = append(events, singleEvent(api.KindChange, r))
+				instances.closeGroups(r.Service)
+			}
+		case *history.RolloutChange:
+			if isWithin {
+				rollouts = append(rollouts, r)
+			}
+			if r.Stage.IsVerdict() {
+				instances.closeGroups(r.Service)
+			}
+		case *history.IncidentChange:
+			incidents = append(incidents, r)
+		case *history.Failover:
+			failovers = append(failovers, r)
+		case *history.ClusterChange:
+			if isWithin {
+				events = append(events, singleEvent(api.KindCluster, r))
+			}
+		}
+	}
+
+	machines, groups := splitOffMachines(instances.groups)
+	for _, g := range groups {
+		events = append(events, g.event())
+	}
+	return slices.Concat(events, machines,
+		rolloutEvents(rollouts), incidentEvents(incidents, period), failoverEvents(failovers, period))
+}
+
+// failoverEvents returns an event for each failover that overlaps a period.
+func failoverEvents(failovers []*history.Failover, period Period) (events []event) {
+	open := map[string]int{} // the position of the event, by service
+	for _, f := range failovers {
+		e := singleEvent(api.KindFailover, f)
+		e.ongoing = !f.Ended
+		if f.Begin != 0 {
+			e.begin = earlier(time.Unix(0, f.Begin), e.end) // The clocks of the leaders differ.
+		}
+		if f.RemoteOnly {
+			e.kind = api.KindChange
+		}
+		if n, isOpen := open[f.Service]; isOpen && f.Ended {
+			e.records = slices.Concat(events[n].records, e.records)
+			events[n] = e
+			delete(open, f.Service)
+			continue
+		}
+		if !f.Ended {
+			open[f.Service] = len(events)
+		}
+		events = append(events, e)
+	}
+	return slices.DeleteFunc(events, func(e event) bool { return !period.overlapsOpen(e.begin, e.end, e.ongoing) })
+}
+
 func (e *event) complete() api.HistoryEvent {
-	shown := e.transitions[:min(len(e.transitions), maxTransitions)]
+	shown := e.records[:min(len(e.records), maxTransitions)]
 	complete := api.HistoryEvent{
 		Kind:            e.kind,
 		Service:         e.service,
-		Text:            e.sentence(),
+		Message:         e.message(),
 		Time:            e.begin.UTC(),
 		End:             e.end.UTC(),
 		Ongoing:         e.ongoing,
 		Transitions:     Transitions(shown),
-		MoreTransitions: len(e.transitions) - len(shown),
+		MoreTransitions: len(e.records) - len(shown),
 	}
 	if e.kind != api.KindCrash { // The client has only reported it.
-		complete.By = requester(e.transitions)
+		complete.By = requester(e.records)
 	}
 	return complete
 }
 
-// requester names the client that has requested the first transition, and all others of its rule.
-func requester(transitions []*history.Transition) string {
-	if len(transitions) == 0 {
-		return ""
+// requester names the client that has requested the first record, and all transitions with its rule.
+func requester(records []history.Record) string {
+	name := clientName(records[0].Head().By)
+	first, isTransition := records[0].(*history.Transition)
+	if !isTransition {
+		return name
 	}
-	first := transitions[0].Cause
-	name := first.By.Name()
-	for _, t := range transitions {
-		isSameAction := t.Cause.Rule == first.Rule && t.Cause.Stage == first.Stage
-		if isSameAction && t.Cause.By.Name() != name {
+	for _, r := range records {
+		if t := r.(*history.Transition); t.Cause.Rule == first.Cause.Rule && clientName(t.By) != name {
 			return ""
 		}
 	}
 	return name
 }
 
-func summarize(events []event) string {
+// summarized has the kinds of events that are counted, in the order of the summary.
+var summarized = []struct {
+	kind api.HistoryKind
+	noun string
+}{
+	{api.KindIncident, "incident"},
+	{api.KindFailover, "failover"},
+	{api.KindCrash, "crash"},
+	{api.KindUnhealthy, "health failure"},
+	{api.KindRelease, "release"},
+	{api.KindRollback, "rollback"},
+}
+
+// countEvents counts a release once, although its start and its promotion are separate events.
+func countEvents(events []event) map[api.HistoryKind]int {
+	type release struct{ service, version string }
+	releases := map[release]bool{}
 	counts := map[api.HistoryKind]int{}
 	for _, e := range events {
-		counts[e.kind] += e.count
-	}
-
-	var parts []string
-	add := func(kind api.HistoryKind, noun string) {
-		if counts[kind] > 0 {
-			parts = append(parts, countOf(counts[kind], noun))
+		switch e.kind {
+		case api.KindChange, api.KindCluster:
+		case api.KindRelease:
+			releases[release{service: e.service, version: e.version}] = true
+			counts[e.kind] = len(releases)
+		default:
+			counts[e.kind] += e.count
 		}
 	}
-	add(api.KindIncident, "incident")
-	add(api.KindFailover, "failover")
-	add(api.KindCrash, "crash")
-	add(api.KindUnhealthy, "health failure")
-	add(api.KindRelease, "release")
-	add(api.KindRollback, "rollback")
+	return counts
+}
+
+func summarize(counts map[api.HistoryKind]int) string {
+	var parts []string
+	for _, s := range summarized {
+		if counts[s.kind] > 0 {
+			parts = append(parts, countOf(counts[s.kind], s.noun))
+		}
+	}
 	return english.WordSeries(parts, "and")
 }

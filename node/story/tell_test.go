@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/registry/sitecopy"
+	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -28,7 +29,6 @@ type script struct {
 	now       time.Time
 	instances map[string]*registry.Instance
 	policy    *registry.Policy
-	cluster   []api.ClusterEvent
 }
 
 func newScript() *script {
@@ -49,8 +49,19 @@ func (s *script) change(id string, op operation.Operation, next *registry.Instan
 	if next != nil {
 		next.ModifyIndex = origin.Index
 	}
-	s.history = s.index.Record(s.history, origin, operation.Change{Old: s.instances[id], New: next, Op: op})
+	change := operation.Change{Old: s.instances[id], New: next, Op: op}
 	s.instances[id] = next
+	s.history = s.index.Record(s.history, origin, change)
+	s.history = s.index.RecordFailovers(s.history, origin, slices.Values([]operation.Change{change}), s.healthyCopies)
+}
+
+func (s *script) healthyCopies(service string) (count int) {
+	for _, i := range s.instances {
+		if sitecopy.Serves(i) && i.Service == service {
+			count++
+		}
+	}
+	return count
 }
 
 func (s *script) setStatus(id string, op operation.Operation, status registry.Status) {
@@ -80,15 +91,26 @@ func (s *script) check(id string, status registry.Status) {
 	s.setStatus(id, op, status)
 }
 
-func (s *script) stop(id string)   { s.change(id, operation.Deregister{}, nil) }
-func (s *script) crash(id string)  { s.change(id, operation.Deregister{Exit: "killed by SIGKILL"}, nil) }
-func (s *script) expire(id string) { s.setStatus(id, operation.ExpireLease{}, registry.Unhealthy) }
+func (s *script) stop(id string) { s.change(id, operation.Deregister{}, nil) }
+
+func (s *script) crash(id string) {
+	s.change(id, operation.Deregister{Exit: &registry.Exit{Signal: "SIGKILL"}}, nil)
+}
+
+func (s *script) expire(id string) {
+	s.setStatus(id, operation.ExpireLease{Cause: operation.Cause{Period: 15e9}}, registry.Unhealthy)
+}
+
+func (s *script) failStart(version, id string, status int) {
+	start := history.FailedStart{Service: id[:1], ID: id, Version: version, Exit: registry.Exit{Status: status}}
+	s.history = s.index.RecordFailedStart(s.history, s.origin(), start, s.instances[id])
+}
 
 func (s *script) rollout(version string, state registry.RolloutState, share float64) {
 	r := &registry.Rollout{Version: version, State: state, Share: share}
 	r.ID = uint64(version[0])
 	r.Step = int(share)
-	r.Reason = "the reason"
+	r.Reason.Code = "the reason"
 	next := &registry.Policy{Service: "p", Rollout: r}
 	s.history = s.index.RecordRollout(s.history, s.origin(), s.policy, next)
 	s.policy = next
@@ -114,20 +136,9 @@ func (s *script) incident(d time.Duration) {
 }
 
 func (s *script) tell(since, until time.Time, limit int) api.HistoryEventList {
-	q := history.Query{Since: since, Until: until, UpTo: math.MaxUint64, Limit: math.MaxInt}
-	source := Source{Since: since, Until: until, Incidents: s.index.Incidents(s.history, q), Cluster: s.cluster}
-	source.Transitions = s.index.Select(s.history, history.Query{UpTo: q.UpTo, Limit: q.Limit}).Transitions
-	slices.Reverse(source.Transitions)
-	source.HealthyCopies = func(service string) map[string]bool {
-		ids := map[string]bool{}
-		for id, i := range s.instances {
-			if sitecopy.Site(id) != "" && i != nil && i.Service == service && i.Discoverable() {
-				ids[id] = true
-			}
-		}
-		return ids
-	}
-	return Tell(source, limit)
+	records := s.index.Select(s.history, history.Query{UpTo: math.MaxUint64, Limit: math.MaxInt}).Records
+	slices.Reverse(records)
+	return Tell(records, Period{Since: since, Until: until}, limit)
 }
 
 // wantStory runs a script at midnight, an hour after version 1 has started as p1, p2, p3, q1 and r1. The story has a
@@ -143,7 +154,7 @@ func wantStory(t *testing.T, want string, run func(s *script)) {
 	list := s.tell(midnight, time.Time{}, 100)
 	var got []string
 	for _, e := range slices.Backward(list.Events) {
-		got = append(got, fmt.Sprintf("%s %s | %s", e.Time.Format("04:05"), e.Kind, e.Text))
+		got = append(got, fmt.Sprintf("%s %s | %s", e.Time.Format("04:05"), e.Kind, e.Message))
 	}
 	if list.Summary != "" {
 		got = append(got, list.Summary)
@@ -189,8 +200,8 @@ func TestReleasesWithoutARollout(t *testing.T) {
 		00:11 change | r 1: r1 stopped
 		00:12 release | r 2: r1 started
 		00:14 change | r 2: r1 stopped
-		00:15 release | r 1: r1 started
-		4 releases`,
+		00:15 change | r 1: r1 started
+		3 releases`,
 		func(s *script) {
 			for _, id := range []string{"p1", "p2", "p3"} {
 				s.stop(id)
@@ -206,7 +217,7 @@ func TestReleasesWithoutARollout(t *testing.T) {
 
 func TestUpgradeBeforeItsRolloutIsOneRelease(t *testing.T) {
 	wantStory(t, `
-		00:00 change | p 2: p1 changed the version from 1 to 2
+		00:00 release | p 2: p1 changed the version from 1 to 2
 		00:02 release | p 2 began its rollout
 		1 release`,
 		func(s *script) {
@@ -232,21 +243,6 @@ func TestPeriodInventsNoRelease(t *testing.T) {
 		})
 }
 
-func TestReturnToAVersionReplacedBeforeThePeriodIsARelease(t *testing.T) {
-	wantStory(t, `
-		00:00 change | r 2: r1 stopped
-		00:01 release | r 1: r1 started
-		1 release`,
-		func(s *script) {
-			s.wait(-30 * time.Minute)
-			s.stop("r1")
-			s.start("2", "r1")
-			s.now = midnight
-			s.stop("r1")
-			s.start("1", "r1")
-		})
-}
-
 func TestRollingRestartIsOneEvent(t *testing.T) {
 	wantStory(t, `00:00 change | p 1: 3 instances restarted`, func(s *script) {
 		for _, id := range []string{"p1", "p2", "p3"} {
@@ -260,11 +256,11 @@ func TestCrashes(t *testing.T) {
 	wantStory(t, `
 		00:00 crash | p 1: p1 crashed with SIGKILL, and was back after 2 seconds
 		10:03 crash | p 1: p2 crashed with SIGKILL, 21 times in 4 minutes
-		14:24 crash | q 1: q1 stopped sending heartbeats
+		14:24 unhealthy | q 1: q1 stopped sending heartbeats
 		14:25 unhealthy | r 1: r1 stopped sending heartbeats, and was back after 1 second
-		24:27 change | q 1: q1 started
+		24:27 crash | q 1: q1 started again without having deregistered
 		24:29 crash | p 1: p3 started again without having deregistered
-		24 crashes and 1 health failure`,
+		24 crashes and 2 health failures`,
 		func(s *script) {
 			s.crash("p1")
 			s.start("1", "p1")
@@ -284,12 +280,48 @@ func TestCrashes(t *testing.T) {
 		})
 }
 
+func TestVersionThatCrashesAtStartupIsOneEvent(t *testing.T) {
+	wantStory(t, `
+		00:00 change | p 1: 2 instances stopped
+		00:02 crash | p 2: 2 instances crashed at startup with status 3, 120 times in 31 minutes
+		31:02 change | p 1: p1 started
+		31:04 crash | q 1: q1 crashed at startup with status 1
+		31:05 change | r 1: r2 exited at startup with status 0
+		121 crashes`,
+		func(s *script) {
+			s.stop("p1")
+			s.stop("p2")
+			for range 60 {
+				s.failStart("2", "p1", 3)
+				s.failStart("2", "p2", 3)
+				s.wait(29 * time.Second)
+			}
+			s.start("1", "p1")
+			s.failStart("1", "q1", 1) // Its port is in use, and q1 keeps running.
+			s.failStart("1", "r2", 0)
+		})
+}
+
+func TestPeriodWithinACrashLoopHasIt(t *testing.T) {
+	s := newScript()
+	for range 60 {
+		s.start("1", "p1")
+		s.crash("p1")
+		s.wait(5 * time.Minute) // the longest backoff of Kubernetes
+	}
+	since := midnight.Add(2 * time.Hour)
+	got := s.tell(since, since.Add(time.Minute), 10).Events
+	if len(got) != 1 || got[0].Message != "p 1: p1 crashed with SIGKILL, 60 times in 5 hours" {
+		t.Errorf("got %+v, want the loop", got)
+	}
+}
+
 func TestCrashThatACheckNoticesFirst(t *testing.T) {
 	wantStory(t, `
 		00:00 crash | p 1: p1 failed a health check (http), and was back after 2 seconds
-		00:03 crash | q 1: q1 failed a health check (http), and stopped sending heartbeats
+		00:03 unhealthy | q 1: q1 failed a health check (http), and stopped sending heartbeats
 		00:05 unhealthy | p 1: p2 failed a health check (tcp), and was back after 2 seconds
-		2 crashes and 1 health failure`,
+		1 crash and 2 health failures`,
 		func(s *script) {
 			s.check("p1", registry.Unhealthy)
 			s.start("1", "p1")
@@ -299,6 +331,21 @@ func TestCrashThatACheckNoticesFirst(t *testing.T) {
 			s.setStatus("p2", paused, registry.Unhealthy)
 			s.expire("p2")
 			s.check("p2", registry.Healthy)
+		})
+}
+
+// A liveness probe of Kubernetes does this to a version whose health check is broken.
+func TestRestartsOfAnUnhealthyInstanceAreOneEvent(t *testing.T) {
+	wantStory(t, `
+		00:00 change | p 1: p4 started
+		00:01 unhealthy | p 1: p4 failed a health check, 10 times in 27 seconds (http), and stopped
+		10 health failures`,
+		func(s *script) {
+			for range 10 {
+				s.register("1", "p4")
+				s.check("p4", registry.Unhealthy)
+				s.stop("p4")
+			}
 		})
 }
 
@@ -316,20 +363,41 @@ func TestFailedMachineIsOneEvent(t *testing.T) {
 
 func TestPoliciesAndNodes(t *testing.T) {
 	wantStory(t, `
-		00:00 change | p: the split gave 0% to version 2; the timeout was set to 5s
-		00:01 change | p: the split was removed; the timeout changed from 5s to 1s
-		00:02 nodes | Muster started on n1 and n2
-		00:03 nodes | Muster started on n1 after a crash`,
+		00:00 change | p: the timeout was set to 5s; the share of version 2 was set to 0%
+		00:01 change | p: the timeout changed from 5s to 1s; the share of version 2 was removed
+		00:02 change | p: the access rules were enforced; the timeout was removed; shop was added to the allowed callers
+		00:03 cluster | Muster 0.1 started on n1 after a crash`,
 		func(s *script) {
 			s.setPolicy(registry.Policy{Split: registry.Split{"2": 0}, Timeout: registry.Duration(5 * time.Second)})
 			s.setPolicy(registry.Policy{Timeout: registry.Duration(time.Second)})
-			s.cluster = []api.ClusterEvent{
-				{Type: api.EventStarted, Node: "n2", Time: s.now},
-				{Type: api.EventStarted, Node: "n1", Time: s.now},
-				{Type: api.EventElected, Node: "n3", Time: s.now},
-				{Type: api.EventStarted, Node: "n1", Time: s.now.Add(time.Second), Cause: api.CauseAfterCrash},
-			}
+			s.setPolicy(registry.Policy{Access: &registry.Access{Allow: []string{"shop"}, Enforce: true}})
+			start := history.NodeStart{Node: "n1", Version: "0.1", At: 1, AfterCrash: true}
+			s.history = s.index.RecordNodeStart(s.history, s.origin(), start)
 		})
+}
+
+func TestEveryReasonOfARolloutHasAMessage(t *testing.T) {
+	for _, code := range registry.RolloutReasonCodes() {
+		if RolloutReason("2", registry.RolloutUndecided, registry.RolloutReason{Code: code}) == string(code) {
+			t.Errorf("%s has no message", code)
+		}
+	}
+}
+
+func TestClientName(t *testing.T) {
+	const sdk = "muster (anna@laptop)"
+	for want, client := range map[string]*codec.Client{
+		"":              nil,
+		"token ci":      {Name: "ci", TokenID: "5d41402abc4b2a76", UserAgent: sdk},
+		"operator anna": {Name: "anna", UserAgent: sdk},
+		"operator":      {Name: "operator"},
+		"anna@laptop":   {Address: "127.0.0.1", UserAgent: sdk},
+		"127.0.0.1":     {Address: "127.0.0.1", UserAgent: "Mozilla/5.0 (X11)"},
+	} {
+		if got := clientName(client); got != want {
+			t.Errorf("%+v is called %q, want %q", client, got, want)
+		}
+	}
 }
 
 func TestSlowFlappingIsOneIncident(t *testing.T) {
@@ -363,7 +431,8 @@ func TestRoutineChangesHideNoIncident(t *testing.T) {
 	s := newScript()
 	s.incident(time.Minute)
 	for n := range 10 {
-		s.start(fmt.Sprint(n), fmt.Sprint("q", n))
+		s.start("1", fmt.Sprint("q", n))
+		s.wait(time.Hour)
 	}
 	list := s.tell(midnight, time.Time{}, 3)
 	if len(list.Events) != 4 || list.Events[3].Kind != api.KindIncident || !list.More {
@@ -390,17 +459,18 @@ func TestGroupsHaveEachTransitionOnceAndInOrder(t *testing.T) {
 			}
 		}
 
-		var all []*history.Transition
+		all := newGrouper()
 		want, got := map[string][]uint64{}, map[string][]uint64{}
-		for _, transition := range s.history.Since(0) {
-			all = append(all, transition)
+		for _, r := range s.history.Since(0) {
+			transition := r.(*history.Transition)
+			all.add(transition)
 			want[transition.ID] = append(want[transition.ID], transition.Index)
 		}
-		for _, g := range groupTransitions(nil, all) {
+		for _, g := range all.groups {
 			for _, transition := range g.all {
 				got[transition.ID] = append(got[transition.ID], transition.Index)
-				if subject := transition.Service + " " + transition.Version; !strings.HasPrefix(g.sentence(), subject) {
-					t.Fatalf("%q has a transition of %s", g.sentence(), subject)
+				if subject := transition.Service + " " + transition.Version; !strings.HasPrefix(g.message(), subject) {
+					t.Fatalf("%q has a transition of %s", g.message(), subject)
 				}
 			}
 		}

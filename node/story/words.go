@@ -59,4 +59,30 @@ func distinct(transitions []*history.Transition, field func(*history.Transition)
 func serviceOf(t *history.Transition) string { return t.Service }
 func idOf(t *history.Transition) string      { return t.ID }
 func addressOf(t *history.Transition) string { return t.Address }
-func timeOf(t *history.Transition) time.Time { return time.Unix(0, t.Time) }
+
+func sumOf(transitions []*history.Transition, count func(*history.Transition) int) (sum int) {
+	for _, t := range transitions {
+		sum += count(t)
+	}
+	return sum
+}
+
+func asRecords[R history.Record](list []R) []history.Record {
+	records := make([]history.Record, len(list))
+	for n, r := range list {
+		records[n] = r
+	}
+	return records
+}
+
+func timeOf(r history.Record) time.Time { return time.Unix(0, r.Head().Time) }
+
+// beginOf differs from [timeOf] only for a crash loop.
+func beginOf(t *history.Transition) time.Time { return time.Unix(0, t.Began()) }
+
+func earlier(a, b time.Time) time.Time {
+	if b.Before(a) {
+		return b
+	}
+	return a
+}

@@ -146,9 +146,12 @@ func (s *site) wantNoCopyOfACopyInHistory() {
 	list, err := apiclient.Do(s.Context(), s.client, apiclient.GetTransitions(apiclient.TransitionQuery{}))
 	s.must(nil, err)
 	for _, t := range list.Body.Transitions {
-		_, runsAt, _ := strings.Cut(t.Address, ".")
-		if from := sitecopy.Site(t.ID); from != "" && from != runsAt {
-			s.Fatalf("%s has copied %s from %s\n%s", s.name, t.Address, from, &s.log)
+		if t.Instance == nil {
+			continue
+		}
+		_, runsAt, _ := strings.Cut(t.Instance.Address, ".")
+		if from := sitecopy.Site(t.Instance.ID); from != "" && from != runsAt {
+			s.Fatalf("%s has copied %s from %s\n%s", s.name, t.Instance.Address, from, &s.log)
 		}
 	}
 }

@@ -12,6 +12,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/registry"
 )
 
 // The exit statuses that a POSIX shell uses.
@@ -31,18 +33,22 @@ func (e *ExitError) Error() string {
 	return fmt.Sprintf("the process exited with status %d", e.Status)
 }
 
-// describeExit says for the history how a child has ended. It takes the result of waiting for it.
-func describeExit(err error) string {
+// exitOf returns how a child has ended, given the result of starting it or of waiting for it. It
+// returns nil if that is unknown.
+func exitOf(err error) *registry.Exit {
+	if failed, ok := errors.AsType[*StartError](err); ok {
+		return &registry.Exit{Status: failed.Status()}
+	}
 	exit, hasFailed := errors.AsType[*ExitError](err)
 	switch {
 	case err == nil:
-		return "status 0"
+		return &registry.Exit{}
 	case !hasFailed:
-		return err.Error()
+		return nil
 	case exit.Signal != 0:
-		return "killed by " + cmp.Or(unix.SignalName(exit.Signal), exit.Signal.String())
+		return &registry.Exit{Signal: cmp.Or(unix.SignalName(exit.Signal), fmt.Sprintf("SIG%d", exit.Signal))}
 	default:
-		return fmt.Sprintf("status %d", exit.Status)
+		return &registry.Exit{Status: exit.Status}
 	}
 }
 

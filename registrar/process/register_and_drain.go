@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
@@ -62,18 +63,20 @@ type Config struct {
 
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits.
 // Before it passes on the first SIGTERM or SIGINT, it drains the instance. Once the child runs,
-// neither the end of ctx nor a failed registration stops it.
+// neither the end of ctx nor a failed registration stops it. If the child ends without being told to,
+// or can't be started, Run records its exit status in the history.
 //
 // Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child,
 // and another error if it can't wait. As PID 1, Run reaps all children, so nothing else may wait
 // for a child at the same time.
 func Run(ctx context.Context, command *exec.Cmd, c Config) error {
+	k := &keeper{Config: c, hasChild: true}
 	child, err := startChild(ctx, command)
 	if err != nil {
+		k.reportFailedStart(ctx, exitOf(err))
 		return err
 	}
 	ctx = context.WithoutCancel(ctx) // The child decides what happens after a signal.
-	k := &keeper{Config: c, hasChild: true}
 	k.start(ctx)
 
 	toldToStop := false
@@ -81,9 +84,9 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 		toldToStop = true
 		k.drain(childRuns)
 	})
-	exit := ""
+	var exit *registry.Exit
 	if !toldToStop {
-		exit = describeExit(childErr)
+		exit = exitOf(childErr)
 	}
 	k.close(ctx, exit)
 	return childErr
@@ -109,7 +112,7 @@ func KeepRegistered(ctx context.Context, c Config) {
 
 	ctx = context.WithoutCancel(ctx)
 	k.drain(ctx)
-	k.close(ctx, "")
+	k.close(ctx, nil)
 }
 
 // keeper keeps one application registered.
@@ -122,6 +125,7 @@ type keeper struct {
 	readiness    readiness
 	predecessor  *predecessor         // nil unless the instance was taken from an application that still listened
 	registration *client.Registration // nil until the instance may be registered
+	hasMoved     bool                 // an earlier registration has ended because the address changed
 }
 
 func (k *keeper) start(ctx context.Context) {
@@ -160,6 +164,7 @@ func (k *keeper) leaveAddress(ctx context.Context) {
 		return
 	}
 	k.registration = nil
+	k.hasMoved = true
 }
 
 // register registers the instance as soon as it can respond, and watches it until ctx ends.
@@ -214,15 +219,48 @@ func (k *keeper) drain(ctx context.Context) {
 	concurrent.Sleep(ctx, k.ShutdownDelay)
 }
 
-// close ends the registration, unless a drain has done that. exit is empty after a requested stop.
-func (k *keeper) close(ctx context.Context, exit string) {
+// close ends the registration, unless a drain has done that. exit is nil after a requested stop.
+func (k *keeper) close(ctx context.Context, exit *registry.Exit) {
 	k.stop()
-	if k.registration == nil {
+	if k.registration != nil {
+		k.giveBack(ctx)
+		if err := k.deregister(ctx, exit); err != nil {
+			k.OnError(err)
+			return
+		}
+	}
+	wasRegistered := k.registration != nil && k.registration.Status().Index > 0
+	if !wasRegistered && !k.hasMoved {
+		k.reportFailedStart(ctx, exit)
+	}
+}
+
+func (k *keeper) deregister(ctx context.Context, exit *registry.Exit) error {
+	if exit == nil {
+		return k.registration.Close(ctx)
+	}
+	return k.registration.CloseAfterExit(ctx, *exit)
+}
+
+// failedStartTimeout is how long the report of a failed start may delay the exit, and with it the
+// next try of a supervisor.
+const failedStartTimeout = 2 * time.Second
+
+// reportFailedStart records the exit of a child that was never registered. It does nothing for nil.
+func (k *keeper) reportFailedStart(ctx context.Context, exit *registry.Exit) {
+	if exit == nil {
 		return
 	}
-	k.giveBack(ctx)
-	if err := k.registration.CloseAfterExit(ctx, exit); err != nil {
-		k.OnError(err)
+	ctx, cancel := context.WithTimeout(ctx, failedStartTimeout)
+	defer cancel()
+	err := k.SetAddress(ctx, &k.Instance)
+	if err == nil {
+		i := k.Instance.Normalize()
+		start := api.FailedStart{ID: i.ID, Address: i.Address, Version: i.Version(), Exit: *exit}
+		_, err = apiclient.Do(ctx, k.API, apiclient.ReportFailedStart(i.Service, start))
+	}
+	if err != nil {
+		k.OnError(fmt.Errorf("can't record the failed start in the history: %w", err))
 	}
 }
 

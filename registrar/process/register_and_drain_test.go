@@ -4,13 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"os/exec"
 	"os/signal"
+	"path/filepath"
+	"reflect"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/clienttest"
@@ -36,12 +41,12 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	f := &fixture{t: t, server: clienttest.NewServer(), ready: make(chan struct{})}
 	t.Cleanup(f.server.Close)
-	api, err := apiclient.NewWith(apiclient.Options{Addresses: []string{f.server.URL}})
+	requests, err := apiclient.NewWith(apiclient.Options{Addresses: []string{f.server.URL}})
 	must(t, err)
-	t.Cleanup(api.Close)
+	t.Cleanup(requests.Close)
 	f.Config = Config{
 		Client:      f.server.Client(),
-		API:         api,
+		API:         requests,
 		Instance:    registry.Instance{Service: "web", ID: "w1", Address: "127.0.0.1", Port: 1},
 		Drain:       time.Minute,
 		CheckAccess: func() error { return nil },
@@ -75,33 +80,155 @@ func (f *fixture) awaitInstances(want int) {
 
 // runShell runs a shell until it is ready. finish lets it run a script, and returns the result of [Run].
 func (f *fixture) runShell() (finish func(script string) error) {
+	finish = f.startShell()
+	f.awaitReady()
+	return finish
+}
+
+// startShell is like runShell, but does not wait.
+func (f *fixture) startShell() (finish func(script string) error) {
 	shell := exec.Command("sh")
 	input, err := shell.StdinPipe()
 	must(f.t, err)
 	result := make(chan error, 1)
 	go func() { result <- Run(f.t.Context(), shell, f.Config) }()
-	f.awaitReady()
 	return func(script string) error {
 		fmt.Fprintln(input, script)
 		return <-result
 	}
 }
 
+// transitions returns those of the service web, the newest first.
+func (f *fixture) transitions() []api.Transition {
+	f.t.Helper()
+	list, err := apiclient.Do(f.t.Context(), f.API, apiclient.GetTransitions(apiclient.TransitionQuery{Service: "web"}))
+	must(f.t, err)
+	return list.Body.Transitions
+}
+
+// wantNewest checks the rule of the newest transition, and its exit, which may be nil.
+func (f *fixture) wantNewest(rule string, exit *registry.Exit) *api.InstanceChange {
+	f.t.Helper()
+	all := f.transitions()
+	if len(all) == 0 {
+		f.t.Fatalf("the history is empty, want %s", rule)
+	}
+	newest := all[0].Instance
+	var got *registry.Exit
+	if newest.Exit != nil {
+		got = &newest.Exit.Exit
+	}
+	if newest.Rule != rule || !reflect.DeepEqual(got, exit) {
+		f.t.Fatalf("got %s with the exit %+v, want %s with %+v", newest.Rule, got, rule, exit)
+	}
+	return newest
+}
+
 func TestHistoryTellsACrashFromAStop(t *testing.T) {
-	for script, want := range map[string]string{
-		"exit 0":     "exited: status 0",
-		"exit 3":     "exited: status 3",
-		"kill -9 $$": "exited: killed by SIGKILL",
-		"kill $PPID": "deregistered: ",
+	for _, c := range []struct {
+		script, rule string
+		exit         *registry.Exit
+	}{
+		{"exit 0", "exited", &registry.Exit{}},
+		{"exit 3", "exited", &registry.Exit{Status: 3}},
+		{"kill -9 $$", "exited", &registry.Exit{Signal: "SIGKILL"}},
+		{"kill $PPID", "deregistered", nil},
 	} {
 		f := newFixture(t)
-		_ = f.runShell()(script)
-		history, err := apiclient.Do(t.Context(), f.API, apiclient.GetHistory("web", "w1", apiclient.Query{}))
-		must(t, err)
-		if cause := history.Body.Transitions[0].Cause; cause.Rule+": "+cause.Evidence != want {
-			t.Errorf("%s: got %+v, want %q", script, cause, want)
-		}
+		_ = f.runShell()(c.script)
+		f.wantNewest(c.rule, c.exit)
 	}
+}
+
+func TestExitBeforeThePortOpensIsAFailedStart(t *testing.T) {
+	for name, c := range map[string]struct {
+		command []string
+		want    registry.Exit
+	}{
+		"success":        {[]string{"sh", "-c", "exit 0"}, registry.Exit{}},
+		"failure":        {[]string{"sh", "-c", "exit 3"}, registry.Exit{Status: 3}},
+		"signal":         {[]string{"sh", "-c", "kill -9 $$"}, registry.Exit{Signal: "SIGKILL"}},
+		"missing":        {[]string{filepath.Join(t.TempDir(), "missing")}, registry.Exit{Status: 127}},
+		"not executable": {[]string{os.DevNull}, registry.Exit{Status: 126}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			f.WatchPort = true
+			f.Instance = registry.Instance{Service: "web", Port: 1, Metadata: map[string]string{"version": "2"}}
+			f.SetAddress = func(_ context.Context, i *registry.Instance) error {
+				i.Address = "127.0.0.1"
+				return nil
+			}
+			const runs = 3
+			for range runs {
+				_ = Run(t.Context(), exec.Command(c.command[0], c.command[1:]...), f.Config)
+			}
+			got := f.wantNewest("start_failed", &c.want)
+			if got.ID != "127.0.0.1:1" || got.Address != "127.0.0.1" || got.Version != "2" {
+				t.Errorf("got %+v, want the default ID, the address and version 2", got)
+			}
+			if records := len(f.transitions()); records != 1 || got.Exit.Count != runs {
+				t.Errorf("got %d records and %d exits, want one record of %d exits", records, got.Exit.Count, runs)
+			}
+		})
+	}
+}
+
+func TestExitBeforeTheFirstCheckIsAFailedStart(t *testing.T) {
+	f := newFixture(t)
+	f.Instance.Checks = []registry.Check{{Name: "load", Type: registry.CheckTCP}}
+	f.Instance.Metadata = map[string]string{"version": "2"}
+	const runs = 3
+	for range runs {
+		finish := f.startShell()
+		f.awaitInstances(1) // The response to the registration may still be on its way.
+		_ = finish("exit 3")
+	}
+	got := f.wantNewest("start_failed", &registry.Exit{Status: 3})
+	if got.From != "unknown" || got.To != "absent" || got.Version != "2" || got.Exit.Count != runs {
+		t.Errorf("got %+v with %+v, want %d exits of version 2 with an unknown status", got, got.Exit, runs)
+	}
+	if all := f.transitions(); len(all) != 2 {
+		t.Errorf("got %+v, want the first registration and the crash loop", all)
+	}
+}
+
+func TestStopBeforeThePortOpensRecordsNothing(t *testing.T) {
+	f := newFixture(t)
+	f.WatchPort = true
+	_ = f.startShell()("kill $PPID")
+	if all := f.transitions(); len(all) != 0 {
+		t.Errorf("got %+v, want no record", all)
+	}
+}
+
+func TestSilentRegistryDelaysAFailedStartOnlyByTheTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		silent, err := apiclient.NewWith(apiclient.Options{Addresses: []string{"node:7300"}, Transport: silence{}})
+		must(t, err)
+		defer silent.Close()
+		var reported error
+		c := Config{
+			API:        silent,
+			Instance:   registry.Instance{Service: "web", Address: "127.0.0.1", Port: 1},
+			SetAddress: func(context.Context, *registry.Instance) error { return nil },
+			OnError:    func(err error) { reported = err },
+		}
+		k := keeper{Config: c}
+		start := time.Now()
+		k.reportFailedStart(t.Context(), &registry.Exit{Status: 3})
+		if took := time.Since(start); took > failedStartTimeout || reported == nil {
+			t.Errorf("took %s and reported %v, want an error within %s", took, reported, failedStartTimeout)
+		}
+	})
+}
+
+// silence is a registry that never responds.
+type silence struct{}
+
+func (silence) RoundTrip(r *http.Request) (*http.Response, error) {
+	<-r.Context().Done()
+	return nil, r.Context().Err()
 }
 
 func TestShutdownDelayHoldsTheSignalBackWhileTheChildRuns(t *testing.T) {

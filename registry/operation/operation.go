@@ -78,10 +78,31 @@ func (c Change) Visible() bool {
 	return createdOrRemoved || c.Old.ModifyIndex != c.New.ModifyIndex
 }
 
-// Cause explains to users why the registry changed the status of an instance.
+// Cause has the observations on which the registry has changed the status of an instance.
 type Cause struct {
-	Evidence string   `json:"evidence,omitempty"` // for example the output of a check
-	SeenBy   []string `json:"seen_by,omitempty"`  // the IDs of the nodes that made the observation
+	SeenBy []string // the names of the nodes that made the observation
+
+	// Period is the TTL or the DeregisterAfter that has run out, and Since says when a TTL began.
+	// Operations that no timer causes have neither.
+	Period registry.Duration
+	Since  PeriodStart
+}
+
+// PeriodStart says from when a TTL was measured. The numbers are stored.
+type PeriodStart uint8
+
+// The starts of a TTL.
+const (
+	SinceHeartbeat PeriodStart = iota // the last heartbeat or report
+	SinceElection                     // the election of the leader
+	SinceNodeLost                     // the loss of the node that forwarded the last heartbeat
+
+	NumPeriodStarts // one more than the highest start
+)
+
+// String returns the code of the start in the API.
+func (s PeriodStart) String() string {
+	return [NumPeriodStarts]string{"heartbeat", "election", "node_lost"}[s]
 }
 
 // Error reports which operation made a batch fail.
@@ -113,8 +134,8 @@ const maxSeenBy = 8
 
 // validateWithCause checks the target and the cause of an operation that the leader proposes.
 func validateWithCause(op Operation, c Cause) error {
-	if !validText(c.Evidence, registry.MaxOutputBytes) {
-		return invalid("cause.evidence", "must be UTF-8 of at most %d bytes", registry.MaxOutputBytes)
+	if c.Since >= NumPeriodStarts {
+		return invalid("cause.since", "%d is unknown", c.Since)
 	}
 	invalidNode := func(node string) bool { return !validText(node, registry.MaxNameBytes) }
 	if len(c.SeenBy) > maxSeenBy || slices.ContainsFunc(c.SeenBy, invalidNode) {

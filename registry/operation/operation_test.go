@@ -94,7 +94,7 @@ func TestValidateText(t *testing.T) {
 
 func TestValidateOperationsOfTheLeader(t *testing.T) {
 	longest := operation.Cause{
-		Evidence: strings.Repeat("\n", 4_096), SeenBy: slices.Repeat([]string{strings.Repeat("n", 128)}, 8),
+		Period: 1, Since: operation.NumPeriodStarts - 1, SeenBy: slices.Repeat([]string{strings.Repeat("n", 128)}, 8),
 	}
 	for _, c := range []struct {
 		service, id string
@@ -105,8 +105,7 @@ func TestValidateOperationsOfTheLeader(t *testing.T) {
 		{"payments", "p1", longest, ""},
 		{"", "p1", longest, "service"},
 		{"payments", "two words", longest, "id"},
-		{"payments", "p1", operation.Cause{Evidence: longest.Evidence + "x"}, "cause.evidence"},
-		{"payments", "p1", operation.Cause{Evidence: "\xff"}, "cause.evidence"},
+		{"payments", "p1", operation.Cause{Since: operation.NumPeriodStarts}, "cause.since"},
 		{"payments", "p1", operation.Cause{SeenBy: []string{"n1", "\xff"}}, "cause.seen_by"},
 		{"payments", "p1", operation.Cause{SeenBy: []string{longest.SeenBy[0] + "n"}}, "cause.seen_by"},
 		{"payments", "p1", operation.Cause{SeenBy: slices.Repeat([]string{"n"}, 9)}, "cause.seen_by"},

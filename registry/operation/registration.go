@@ -76,13 +76,10 @@ type Deregister struct {
 
 	RegistrationID string // of the requesting process, or empty; see [registry.Instance.RegistrationID]
 
-	// Exit says how the process of the instance has ended, if nobody has told it to stop. It is for the
-	// history, such as "status 3".
-	Exit string
+	// Exit says how the process of the instance has ended, if nobody has told it to stop. It is nil
+	// after a requested stop.
+	Exit *registry.Exit
 }
-
-// MaxExitBytes limits [Deregister.Exit].
-const MaxExitBytes = 256
 
 // Target returns the instance to remove.
 func (d Deregister) Target() (service, id string) { return d.Service, d.ID }
@@ -95,8 +92,10 @@ func (d Deregister) Validate() error {
 	if err := d.If.validate(); err != nil {
 		return err
 	}
-	if !validText(d.Exit, MaxExitBytes) {
-		return invalid("exit", "must be UTF-8 of at most %d bytes", MaxExitBytes)
+	if d.Exit != nil {
+		if err := d.Exit.Validate(); err != nil {
+			return err
+		}
 	}
 	return registry.ValidateRegistrationID(d.RegistrationID)
 }

@@ -45,6 +45,9 @@ func Site(id string) string {
 	return ""
 }
 
+// Serves reports whether an instance is a discoverable copy from another site. i can be nil.
+func Serves(i *registry.Instance) bool { return i != nil && i.Discoverable() && Site(i.ID) != "" }
+
 // Since returns the time in [SinceKey]. Clients can set that to anything. If it is invalid, before 1970,
 // or later than the time since which the copy has had its status, Since returns the latter.
 func Since(i *registry.Instance) time.Time {

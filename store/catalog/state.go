@@ -108,9 +108,12 @@ type serviceInfo struct {
 	leases    int
 	expired   int
 	checked   int
-	checksum  uint32 // the sum of [api.InstanceChecksum]
-	policy    *registry.Policy
-	changes   changeLog[instanceChange]
+
+	healthyCopies int // from other sites; see [sitecopy.Serves]
+
+	checksum uint32 // the sum of [api.InstanceChecksum]
+	policy   *registry.Policy
+	changes  changeLog[instanceChange]
 }
 
 // Checksum returns the checksum of the instances and the policy of a service, which need not exist;

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/internal/sortedmap"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 // Txn creates the next version of a [State]. It applies any number of operations at any number of
@@ -160,6 +161,15 @@ func (t *Txn) current(name string) *Service {
 // Len returns the current number of instances in the transaction.
 func (t *Txn) Len() int { return t.next.instances }
 
+// HealthyCopies returns how many discoverable copies from other sites a service has in the
+// transaction.
+func (t *Txn) HealthyCopies(service string) int {
+	if s := t.current(service); s != nil {
+		return s.healthyCopies
+	}
+	return 0
+}
+
 // ChangesFrom yields the changes of [Txn.Apply] in order, without the first n.
 func (t *Txn) ChangesFrom(n int) iter.Seq[operation.Change] { return slices.Values(t.changes[n:]) }
 
@@ -290,6 +300,9 @@ func (s *serviceInfo) count(i *registry.Instance, by int) {
 	s.checksum += uint32(by) * api.InstanceChecksum(i)
 	if i.Discoverable() {
 		s.healthy += by
+	}
+	if sitecopy.Serves(i) {
+		s.healthyCopies += by
 	}
 	if i.Preserved() {
 		s.preserved += by

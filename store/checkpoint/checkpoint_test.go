@@ -193,8 +193,9 @@ func changeRestore(t *rapid.T, s store.RestoreStaging) store.RestoreStaging {
 
 func requireParts(t interface{ Fatalf(string, ...any) }, got, want store.State) {
 	history := func(h history.History) (lines []string) {
-		for number, t := range h.Since(0) {
-			lines = append(lines, fmt.Sprintf("%d %s %s %+v", number, t.Service, t.ID, *t.Cause))
+		for number, r := range h.Since(0) {
+			t := r.(*history.Transition)
+			lines = append(lines, fmt.Sprintf("%d %+v %s %+v", number, t.Header, t.ID, *t.Cause))
 		}
 		return lines
 	}
@@ -927,7 +928,7 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 		store.RestoreStaging{}.Finish(store.RestoreResult{ID: "a", Index: 1}).Add("b", []byte("one")).
 			Add("b", []byte("two")),
 		addRecords(store.IdempotencyRecords{}, 3),
-		history.History{}.Add(newTransition(0), history.Cause{Rule: history.RuleRegistered}))
+		history.History{}.Add(newTransition(0)))
 	instance, err := s.Registry.Instance("service-00001", "10.0.0.15:8080")
 	if err != nil {
 		t.Fatal(err)

@@ -144,14 +144,17 @@ func recordKeys(r store.IdempotencyRecords) (keys []string) {
 
 func newTransition(n uint64) *history.Transition {
 	return &history.Transition{
-		Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: history.ConditionHealthy,
+		Header: history.Header{Service: "orders", Index: n, Term: n / 10, Time: int64(n)},
+		ID:     fmt.Sprint("i", n),
+		To:     history.ConditionHealthy,
+		Cause:  &history.Cause{Rule: history.RuleRegistered},
 	}
 }
 
 // changeHistory adds and removes random transitions.
 func changeHistory(t *rapid.T, h history.History) history.History {
 	for range rapid.IntRange(0, 600).Draw(t, "transitions") {
-		h = h.Add(newTransition(h.Next()), history.Cause{Rule: history.RuleRegistered, Term: h.Next() / 10})
+		h = h.Add(newTransition(h.Next()))
 	}
 	for range rapid.IntRange(0, 50).Draw(t, "removed") {
 		for number := range h.Since(h.First() + uint64(rapid.IntRange(0, 700).Draw(t, "number"))) {

@@ -57,18 +57,3 @@ func TestPanicInDecodeDoesNotAffectLaterRecords(t *testing.T) {
 		t.Errorf("got %x, want %x", got, want)
 	}
 }
-
-func TestClientName(t *testing.T) {
-	const agent = "muster (anna@laptop)"
-	for want, client := range map[string]codec.Client{
-		"token ci":     {Identity: "token ci (5d41402abc4b2a76)", UserAgent: agent},
-		"operator":     {Identity: "operator operator", UserAgent: agent},
-		"operator ben": {Identity: "operator ben", UserAgent: agent},
-		"anna@laptop":  {Address: "127.0.0.1", UserAgent: agent},
-		"127.0.0.1":    {Address: "127.0.0.1", UserAgent: "Mozilla/5.0 (X11; Linux x86_64)"},
-	} {
-		if got := client.Name(); got != want {
-			t.Errorf("%v has the name %q, want %q", client, got, want)
-		}
-	}
-}

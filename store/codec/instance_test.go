@@ -371,6 +371,8 @@ func settersOf(t *testing.T, path string, typ reflect.Type) iter.Seq2[string, fu
 			yield(path, func(v reflect.Value) { v.SetBool(true) })
 		case reflect.Int, reflect.Int64:
 			yield(path, func(v reflect.Value) { v.SetInt(-7) })
+		case reflect.Uint8: // an enumeration
+			yield(path, func(v reflect.Value) { v.SetUint(1) })
 		case reflect.Uint64:
 			yield(path, func(v reflect.Value) { v.SetUint(7) })
 		case reflect.Pointer:

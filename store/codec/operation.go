@@ -48,7 +48,7 @@ func operationKinds(c *Coder, op *operation.Operation) {
 		Number(c, 4, "match", &o.If.Match)
 		Bool(c, 5, "absent", &o.If.Absent)
 		String(c, 13, "registration_id", &o.RegistrationID)
-		String(c, 16, "exit", &o.Exit)
+		Exit(c, 16, "exit", &o.Exit)
 		return o
 	})
 	kind(c, 3, op, func(o operation.ReportHealth) operation.ReportHealth {
@@ -121,8 +121,17 @@ func ResultFields(c *Coder, r *operation.Result) {
 // Cause describes a field with the cause of an operation.
 func Cause(c *Coder, number protowire.Number, name string, cause *operation.Cause) {
 	message(c, number, name, func() {
-		String(c, 1, "evidence", &cause.Evidence)
-		Strings(c, 2, "seen_by", &cause.SeenBy)
+		Strings(c, 1, "seen_by", &cause.SeenBy)
+		Number(c, 2, "period", &cause.Period)
+		Enum(c, 3, "since", &cause.Since, operation.NumPeriodStarts)
+	})
+}
+
+// Exit describes a field with the exit of a process, which can be nil.
+func Exit(c *Coder, number protowire.Number, name string, exit **registry.Exit) {
+	Optional(c, number, name, exit, func(e *registry.Exit) {
+		Number(c, 1, "status", &e.Status)
+		String(c, 2, "signal", &e.Signal)
 	})
 }
 
@@ -130,42 +139,18 @@ func Cause(c *Coder, number protowire.Number, name string, cause *operation.Caus
 type Client struct {
 	Address   string // the IP address
 	UserAgent string // what the client says about itself
-	Identity  string // its token or certificate, such as "token shop (5d41402abc4b2a76)"; "" in an insecure cluster
-}
 
-// String describes the client for people.
-func (c Client) String() string {
-	return strings.TrimSpace(c.Identity + " " + c.UserAgent + " " + c.Address)
-}
-
-// Name returns a short name for people, such as "token ci", "operator anna" or "anna@laptop". In a
-// secure cluster, it has nothing that the client says about itself. Rollouts store it, so it must not
-// change.
-func (c Client) Name() string {
-	if c.Identity == "operator operator" { // The certificate has the default name.
-		return "operator"
-	}
-	if c.Identity != "" {
-		withoutTokenID, _, _ := strings.Cut(c.Identity, " (")
-		return withoutTokenID
-	}
-
-	// The SDK and the command line send "application (user@host)".
-	_, comment, _ := strings.Cut(c.UserAgent, "(")
-	comment, _, _ = strings.Cut(comment, ")")
-	if strings.Contains(comment, "@") {
-		return comment
-	}
-	return c.Address
+	// In a secure cluster, Name is the name in the client's token or operator certificate. TokenID is
+	// empty for a certificate.
+	Name, TokenID string
 }
 
 // maxClientBytes limits each string of a [Client].
 const maxClientBytes = 256
 
-// Validate returns a [registry.InvalidError] unless the history and the events of the cluster can
-// store the client.
+// Validate returns a [registry.InvalidError] unless the history can store the client.
 func (c Client) Validate() error {
-	for _, text := range [...]string{c.Address, c.UserAgent, c.Identity} {
+	for _, text := range [...]string{c.Address, c.UserAgent, c.Name, c.TokenID} {
 		isPlainText := utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
 		if len(text) > maxClientBytes || !isPlainText {
 			reason := fmt.Sprintf("must have strings of at most %d bytes, in UTF-8 and without control characters",
@@ -178,10 +163,14 @@ func (c Client) Validate() error {
 
 // Sender describes a field with the client that requested an operation.
 func Sender(c *Coder, number protowire.Number, name string, client *Client) {
-	message(c, number, name, func() {
-		c.ShareStrings()
-		String(c, 1, "address", &client.Address)
-		String(c, 2, "user_agent", &client.UserAgent)
-		String(c, 3, "identity", &client.Identity)
-	})
+	message(c, number, name, func() { client.Fields(c) })
+}
+
+// Fields describes the encoding of the client.
+func (c *Client) Fields(coder *Coder) {
+	coder.ShareStrings()
+	String(coder, 1, "address", &c.Address)
+	String(coder, 2, "user_agent", &c.UserAgent)
+	String(coder, 3, "name", &c.Name)
+	String(coder, 4, "token_id", &c.TokenID)
 }

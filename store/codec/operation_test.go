@@ -19,7 +19,8 @@ func anyOperation() *rapid.Generator[operation.Operation] {
 	return rapid.Custom(func(t *rapid.T) operation.Operation {
 		service, id := text().Draw(t, "service"), text().Draw(t, "id")
 		lease := operation.LeaseName{Service: service, ID: id, Index: rapid.Uint64().Draw(t, "lease index")}
-		cause := operation.Cause{Evidence: text().Draw(t, "evidence")}
+		cause := operation.Cause{Period: duration().Draw(t, "period")}
+		cause.Since = operation.PeriodStart(rapid.IntRange(0, int(operation.NumPeriodStarts)-1).Draw(t, "since"))
 		for range rapid.IntRange(0, 2).Draw(t, "nodes") {
 			cause.SeenBy = append(cause.SeenBy, text().Draw(t, "node"))
 		}
@@ -27,7 +28,9 @@ func anyOperation() *rapid.Generator[operation.Operation] {
 		case 1:
 			return operation.Register{Instance: *anyInstance().Draw(t, "instance"), If: anyPrecondition().Draw(t, "if")}
 		case 2:
-			return operation.Deregister{Service: service, ID: id, If: anyPrecondition().Draw(t, "if")}
+			exits := []*registry.Exit{nil, {}, {Status: 255}, {Signal: "SIGKILL"}}
+			exit := rapid.SampledFrom(exits).Draw(t, "exit")
+			return operation.Deregister{Service: service, ID: id, If: anyPrecondition().Draw(t, "if"), Exit: exit}
 		case 3:
 			report := registry.Report{Status: status().Draw(t, "status"), Output: text().Draw(t, "output")}
 			return operation.ReportHealth{Service: service, ID: id, Check: text().Draw(t, "check"), Report: report}

@@ -81,7 +81,7 @@ func split(c *Coder, number protowire.Number, s *registry.Split) {
 	}
 	List(c, number, "split", &shares, func(s *share) {
 		String(c, 1, "version", &s.version)
-		percent(c, 2, "share", &s.percent)
+		Percent(c, 2, "share", &s.percent)
 	})
 	if !c.decoding {
 		return

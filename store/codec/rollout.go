@@ -11,7 +11,7 @@ import (
 func rolloutFields(c *Coder, r *registry.Rollout) {
 	String(c, 1, "version", &r.Version)
 	String(c, 2, "state", &r.State)
-	percent(c, 3, "share", &r.Share)
+	Percent(c, 3, "share", &r.Share)
 	Number(c, 4, "since", &r.Since)
 	Strings(c, 5, "replaced", &r.Replaced)
 	Strings(c, 6, "replaced_earlier", &r.ReplacedEarlier)
@@ -19,9 +19,8 @@ func rolloutFields(c *Coder, r *registry.Rollout) {
 	Number(c, 8, "id", &r.ID)
 	RolloutSettings(c, 9, "settings", &r.RolloutSettings)
 	Number(c, 10, "started_at", &r.StartedAt)
-	String(c, 11, "started_by", &r.StartedBy)
 	Number(c, 12, "step", &r.Step)
-	String(c, 13, "reason", &r.Reason)
+	RolloutReason(c, 13, "reason", &r.Reason)
 	RolloutFigures(c, 14, "canary", &r.Canary)
 	RolloutFigures(c, 15, "rest", &r.Rest)
 	Number(c, 16, "previous_id", &r.PreviousID)
@@ -31,7 +30,7 @@ func rolloutFields(c *Coder, r *registry.Rollout) {
 // RolloutSettings describes a field with the settings of a rollout.
 func RolloutSettings(c *Coder, number protowire.Number, name string, s *registry.RolloutSettings) {
 	message(c, number, name, func() {
-		List(c, 1, "steps", &s.Steps, func(share *float64) { percent(c, 1, "share", share) })
+		List(c, 1, "steps", &s.Steps, func(share *float64) { Percent(c, 1, "share", share) })
 		Number(c, 2, "step_time", &s.StepTime)
 		Number(c, 3, "min_calls", &s.MinCalls)
 		Number(c, 4, "max_wait", &s.MaxWait)
@@ -51,8 +50,18 @@ func RolloutFigures(c *Coder, number protowire.Number, name string, f *registry.
 	})
 }
 
-// percent stores a share in hundredths of a percent.
-func percent(c *Coder, number protowire.Number, name string, share *float64) {
+// RolloutReason describes a field with the reason for the verdict of a rollout.
+func RolloutReason(c *Coder, number protowire.Number, name string, r *registry.RolloutReason) {
+	message(c, number, name, func() {
+		String(c, 1, "code", &r.Code)
+		RolloutFigures(c, 2, "canary", &r.Canary)
+		RolloutFigures(c, 3, "rest", &r.Rest)
+		Number(c, 4, "period", &r.Period)
+	})
+}
+
+// Percent describes a field with a share in percent, which is stored in hundredths of a percent.
+func Percent(c *Coder, number protowire.Number, name string, share *float64) {
 	hundredths := int(math.Round(*share * 100))
 	Number(c, number, name, &hundredths)
 	if c.decoding {

@@ -21,7 +21,7 @@ import (
 var ErrInUse = errors.New("in use by another muster")
 
 const (
-	lockName       = "lock" // holds the ID of the process that has locked it
+	lockName       = "lock" // holds the ID of the process that has locked it, until that closes it
 	quarantineName = "quarantine"
 
 	maxPIDBytes = 20 // enough for any process ID in the lock file
@@ -33,6 +33,8 @@ const (
 type Dir struct {
 	path string
 	lock *os.File
+
+	abandoned bool
 }
 
 // Open locks the data directory and creates it if it is missing. It returns [ErrInUse] if another
@@ -48,13 +50,15 @@ func Open(path string) (*Dir, error) {
 	if err != nil {
 		return nil, accessError(err)
 	}
-	if err := acquire(lock, path); err != nil {
+	d := &Dir{path: path, lock: lock}
+	if err := d.acquire(); err != nil {
 		return nil, errors.Join(err, lock.Close())
 	}
-	return &Dir{path: path, lock: lock}, nil
+	return d, nil
 }
 
-func acquire(lock *os.File, path string) error {
+func (d *Dir) acquire() error {
+	lock, path := d.lock, d.path
 	switch err := unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB); {
 	case errors.Is(err, unix.EWOULDBLOCK):
 		holder := ""
@@ -67,7 +71,11 @@ func acquire(lock *os.File, path string) error {
 		return accessError(&fs.PathError{Op: "lock", Path: lock.Name(), Err: err})
 	}
 
-	err := lock.Truncate(0)
+	info, err := lock.Stat()
+	if err == nil {
+		d.abandoned = info.Size() > 0
+		err = lock.Truncate(0)
+	}
 	if err == nil {
 		_, err = fmt.Fprintf(lock, "%d\n", os.Getpid())
 	}
@@ -92,8 +100,23 @@ func (d *Dir) Exposed() (mode fs.FileMode, exposed bool, err error) {
 	return mode, mode&groupAndOtherPermissions != 0, nil
 }
 
+// WasAbandoned reports whether an earlier process has ended without closing the directory: it has
+// crashed, was killed, or has lost its machine. That stays true, also for later processes, until one
+// of them calls [Dir.ClearAbandoned] and closes the directory.
+func (d *Dir) WasAbandoned() bool { return d.abandoned }
+
+// ClearAbandoned notes that the crash has been reported. It must not run at the same time as Close.
+func (d *Dir) ClearAbandoned() { d.abandoned = false }
+
 // Close unlocks the directory. All files in it must be closed.
-func (d *Dir) Close() error { return d.lock.Close() }
+func (d *Dir) Close() error {
+	if !d.abandoned {
+		// After an error, the next start only seems to follow a crash.
+		_ = d.lock.Truncate(0)
+		_ = d.lock.Sync()
+	}
+	return d.lock.Close()
+}
 
 // Quarantine moves a file or directory of the data directory dir to its quarantine, and adds the
 // time to its name. It returns the new path. Muster never reads the quarantine. Operators can

@@ -96,3 +96,32 @@ func TestQuarantine(t *testing.T) {
 		t.Error("a missing directory was moved")
 	}
 }
+
+func TestDirectoryIsAbandonedUnlessItWasClosed(t *testing.T) {
+	path := t.TempDir()
+	abandoned := false
+	for n, crashes := range []bool{false, true, true, false, false} {
+		d := open(t, path)
+		if d.WasAbandoned() != abandoned {
+			t.Errorf("start %d: WasAbandoned returns %t, want %t", n, d.WasAbandoned(), abandoned)
+		}
+		if _, err := Open(path); !errors.Is(err, ErrInUse) { // A refused process must leave the mark alone.
+			t.Fatalf("got %v, want ErrInUse", err)
+		}
+		if err := d.Close(); err != nil { // A start that fails must not hide the crash from the next one.
+			t.Fatal(err)
+		}
+		if d = open(t, path); d.WasAbandoned() != abandoned {
+			t.Errorf("start %d, repeated: WasAbandoned returns %t, want %t", n, d.WasAbandoned(), abandoned)
+		}
+		d.ClearAbandoned()
+		end := d.Close
+		if crashes {
+			end = d.lock.Close // as the kernel does
+		}
+		if err := end(); err != nil {
+			t.Fatal(err)
+		}
+		abandoned = crashes
+	}
+}

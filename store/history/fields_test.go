@@ -12,8 +12,9 @@ func TestEveryFieldIsInTheHistory(t *testing.T) {
 	for _, f := range sample.InstanceFields() {
 		// Another service or ID makes another instance, and the display name is only a spelling of the service.
 		isName := f.Within("Instance.Service", "Instance.ID", "Instance.DisplayName")
-		if f.SetByNativeAPI() && !isName && !namesField(changedFields(f.Base, f.Changed), f.JSONPath) {
-			t.Errorf("%s is missing in the history: add %q to changedFields in store/history/transition_causes.go",
+		isProcess := f.Within("Instance.RegistrationID") // [Cause.NewProcess] records it.
+		if f.SetByNativeAPI() && !isName && !isProcess && !namesField(changedFields(f.Base, f.Changed), f.JSONPath) {
+			t.Errorf("%s is missing in the history: add %q to changedFields in store/history/field_changes.go",
 				f.Path, f.JSONPath)
 		}
 	}
@@ -32,6 +33,6 @@ func TestEveryFieldIsInTheHistory(t *testing.T) {
 func namesField(changes []FieldChange, jsonPath string) bool {
 	field := strings.ReplaceAll(jsonPath, "[]", "") + "."
 	return slices.ContainsFunc(changes, func(c FieldChange) bool {
-		return strings.HasPrefix(field, c.Field+".") || strings.HasPrefix(c.Field, field)
+		return strings.HasPrefix(field, string(c.Field)+".") || strings.HasPrefix(string(c.Field), field)
 	})
 }

@@ -1,7 +1,11 @@
-// Package history records how and why instances and policies have changed, and the rollouts and
-// incidents of services. A [Transition] is one change, and [Explain] finds its cause. [History] is
-// the table of transitions in the replicated state. An [Index] keeps it within its limits and serves
-// queries.
+// Package history records what has happened to the services and to the cluster. There is one type
+// of [Record] for each kind of event. [History] is the table of records in the replicated state. An
+// [Index] adds to it, keeps it within its limits, and serves queries.
+//
+// Records hold facts: codes, names and figures. They hold no message, because the nodes compare the
+// hashes of their states, and a node of the next release must arrive at the same bytes. Package
+// node/story turns records into messages when they are read. The only free text is what comes from
+// outside, such as the output of a check, and nothing may parse it.
 //
 // This package is part of the Muster server. It is not a stable API.
 package history
@@ -10,53 +14,119 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"iter"
-	"slices"
+	"time"
 
-	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/table"
 )
 
-// History holds the transitions of instances, in their order. Each has a number that is never used
-// again. Transitions stay after their instance is deregistered.
+// Record is a [*Transition], a [*PolicyChange], a [*RolloutChange], an [*IncidentChange], a
+// [*Failover] or a [*ClusterChange]. A record must not be changed once it is in a history.
+type Record interface {
+	// Head returns the fields that all records have.
+	Head() *Header
+
+	// budget returns the size limit that the record counts against, and size estimates its memory in
+	// bytes, without what the header refers to.
+	budget() budget
+	size() int
+
+	// fields describes the encoding of the record without its header.
+	fields(c *codec.Coder)
+
+	// isComplete reports whether a decoded record has all fields that its type requires.
+	isComplete() bool
+}
+
+// Header has the fields that all records have.
+type Header struct {
+	Service     string        // empty only in a [ClusterChange]
+	Index, Term uint64        // of the log entry
+	Time        int64         // when the leader proposed the entry, in nanoseconds since 1970
+	By          *codec.Client // who requested the change; nil if the registry decided it
+
+	// truncated means that the size limit has removed older changes of conditions. Each record copies
+	// the flag from the record before it, so the flag survives a snapshot.
+	truncated bool
+}
+
+// Head implements [Record].
+func (h *Header) Head() *Header { return h }
+
+// Origin is the log entry and the client from which a change came.
+type Origin struct {
+	Index, Term uint64
+	ProposedAt  time.Time
+	By          codec.Client // zero if the registry decided the change
+	Instances   int          // in the registry after the change, for the size limits
+}
+
+func (o *Origin) header(service string) Header {
+	h := Header{Service: service, Index: o.Index, Term: o.Term, Time: o.ProposedAt.UnixNano()}
+	if o.By != (codec.Client{}) {
+		h.By = new(o.By)
+	}
+	return h
+}
+
+// History holds the records in the order of the log. Each has a number that is never used again.
+// The records of an instance stay after it is deregistered.
 //
 // A value is immutable, like a [table.Ring].
 type History struct {
-	table.Ring[Transition]
+	table.Ring[Record]
 	hash codec.Hash
 }
 
-// Hash returns this table's part of the state's hash. It is zero if there are no transitions.
+// Hash returns this table's part of the state's hash. It is zero if there are no records.
 func (h History) Hash() codec.Hash { return h.hash }
 
-// Add adds a transition and sets its cause. Consecutive transitions with the same cause share its
-// memory, because many leases can expire at the same time.
-func (h History) Add(t *Transition, cause Cause) History {
-	if last := h.Newest(); last != nil && last.Cause.Equal(&cause) {
-		t.Cause = last.Cause
-	} else {
-		t.Cause = new(cause) // A pointer to the parameter would always allocate memory.
+// Add adds a record. Consecutive records share the memory of an equal client or cause, because one
+// batch can register many instances, and many leases can expire at the same time.
+func (h History) Add(r Record) History {
+	if last := h.Newest(); last != nil {
+		shareWithPrevious(r, last)
 	}
-	h.hash.AddAll(transitionHash(h.Next(), t))
-	h.Ring = h.Ring.Add(t)
+	h.hash.AddAll(recordHash(h.Next(), r))
+	h.Ring = h.Ring.Add(r)
 	return h
+}
+
+func shareWithPrevious(r, previous Record) {
+	if by := previous.Head().By; pointToEqual(r.Head().By, by) {
+		r.Head().By = by
+	}
+	t, _ := r.(*Transition)
+	before, _ := previous.(*Transition)
+	if t != nil && before != nil && t.Cause.equal(before.Cause) {
+		t.Cause = before.Cause
+	}
+}
+
+// pointToEqual reports whether both pointers are nil, or point to equal values.
+func pointToEqual[T comparable](a, b *T) bool {
+	if a == nil || b == nil {
+		return a == b
+	}
+	return *a == *b
 }
 
 func (h History) truncated() bool {
 	newest := h.Newest()
-	return newest != nil && newest.Truncated
+	return newest != nil && newest.Head().truncated
 }
 
-// Remove removes the transition with the given number, which must exist and must not be the newest.
+// Remove removes the record with the given number, which must exist and must not be the newest.
 func (h History) Remove(number uint64) History {
-	h.hash.RemoveAll(transitionHash(number, h.At(number)))
+	h.hash.RemoveAll(recordHash(number, h.At(number)))
 	h.Ring = h.Ring.Remove(number)
 	return h
 }
 
 // Segments implements [table.Content].
-func (h History) Segments() iter.Seq[table.Segment] { return h.Pages(appendTransition) }
+func (h History) Segments() iter.Seq[table.Segment] { return h.Pages(appendRecord) }
 
 // Load checks a record of [History.Segments], and returns the history with it.
 func (h History) Load(key, value []byte) (_ History, err error) {
@@ -64,131 +134,69 @@ func (h History) Load(key, value []byte) (_ History, err error) {
 	if err != nil {
 		return h, err
 	}
-	t, err := decodeTransition(value)
+	r, err := decodeRecord(value)
 	if err != nil {
 		return h, err
 	}
-	return h.Add(t, *t.Cause), nil
+	return h.Add(r), nil
 }
 
-func transitionHash(number uint64, t *Transition) codec.Hash {
-	b := append(make([]byte, 0, 512), "#transition\x00"...)
-	return sha256.Sum256(appendTransition(table.AppendNumber(b, number), t))
+func recordHash(number uint64, r Record) codec.Hash {
+	b := append(make([]byte, 0, 512), "#history\x00"...)
+	return sha256.Sum256(appendRecord(table.AppendNumber(b, number), r))
 }
 
-// Transition is a change of an instance, for its history.
-// If the condition and the process stay the same, and its lease has not expired, it is an update.
-type Transition struct {
-	Service, ID string
-	Version     string // of the instance or the rollout, shortened
-	Address     string // of the instance
-	Index       uint64 // of the log entry
-	Time        int64  // when the leader proposed the entry, in nanoseconds since 1970
-	From, To    Condition
+// recordFields describes a record: its header, and one field whose number is the type of the record.
+func recordFields(c *codec.Coder, h *Header, r *Record) {
+	codec.String(c, 1, "service", &h.Service)
+	codec.Number(c, 2, "index", &h.Index)
+	codec.Number(c, 3, "term", &h.Term)
+	codec.Number(c, 4, "time", &h.Time)
+	codec.Optional(c, 5, "by", &h.By, func(by *codec.Client) { by.Fields(c) })
+	codec.Bool(c, 6, "truncated", &h.truncated)
 
-	// Truncated means that the size limit has removed older changes of conditions. Each transition
-	// copies the flag from the transition before it, so the flag survives a snapshot.
-	Truncated bool
-
-	Cause *Cause // transitions may share it
+	recordType[Transition](c, 7, "instance", r)
+	recordType[PolicyChange](c, 8, "policy", r)
+	recordType[RolloutChange](c, 9, "rollout", r)
+	recordType[IncidentChange](c, 10, "incident", r)
+	recordType[Failover](c, 11, "failover", r)
+	recordType[ClusterChange](c, 12, "cluster", r)
 }
 
-// Condition summarizes an instance in its history. The numbers are part of the replicated state.
-type Condition uint8
-
-// The conditions.
-const (
-	ConditionAbsent Condition = iota // not registered
-	ConditionHealthy
-	ConditionUnhealthy
-	ConditionUnknown
-	ConditionMaintenance // with any status
-
-	NumConditions // one more than the highest condition
-)
-
-// ConditionOf returns the condition of an instance, which may be nil.
-func ConditionOf(i *registry.Instance) Condition {
-	switch {
-	case i == nil:
-		return ConditionAbsent
-	case i.Maintenance.Enabled:
-		return ConditionMaintenance
-	case i.Status == registry.Healthy:
-		return ConditionHealthy
-	case i.Status == registry.Unhealthy:
-		return ConditionUnhealthy
-	default:
-		return ConditionUnknown
+// recordType describes the field that is present if a record has the type *T.
+func recordType[T any, P interface {
+	*T
+	Record
+}](c *codec.Coder, number protowire.Number, name string, r *Record) {
+	before, _ := (*r).(P)
+	p := (*T)(before)
+	codec.Optional(c, number, name, &p, func(p *T) { P(p).fields(c) })
+	if wasDecoded := P(p) != before; wasDecoded {
+		*r = P(p)
 	}
 }
 
-func (c Condition) String() string {
-	return [NumConditions]string{"absent", "healthy", "unhealthy", "unknown", "maintenance"}[c]
+func appendRecord(b []byte, r Record) []byte {
+	return codec.Append(b, func(c *codec.Coder) { recordFields(c, r.Head(), &r) })
 }
 
-// Cause is the reason for a transition.
-type Cause struct {
-	Rule  Rule
-	Stage Stage        // with [RuleRollout]
-	By    codec.Client // who requested the change; zero if the registry decided it
-	Term  uint64       // in which the entry was committed
-	Check string       // the name of the check that was reported; empty for the whole instance
-	operation.Cause
-
-	Changes  []FieldChange // the fields in which a registration differs from the one that it replaced
-	Incident *Incident     // with [RuleIncident] and [RuleIncidentEnded]
-}
-
-// Equal reports whether two causes are equal. It compares incidents by their pointers, because no
-// incident is recorded twice with the same content.
-func (c *Cause) Equal(other *Cause) bool {
-	return c.Rule == other.Rule &&
-		c.Stage == other.Stage &&
-		c.Incident == other.Incident &&
-		c.By == other.By &&
-		c.Term == other.Term &&
-		c.Check == other.Check &&
-		c.Evidence == other.Evidence &&
-		slices.Equal(c.SeenBy, other.SeenBy) &&
-		slices.Equal(c.Changes, other.Changes)
-}
-
-func (t *Transition) fields(c *codec.Coder) {
-	c.ShareStrings()
-	codec.String(c, 1, "service", &t.Service)
-	codec.String(c, 2, "id", &t.ID)
-	codec.Number(c, 3, "index", &t.Index)
-	codec.Number(c, 4, "time", &t.Time)
-	codec.Enum(c, 5, "from", &t.From, NumConditions)
-	codec.Enum(c, 6, "to", &t.To, NumConditions)
-	codec.Enum(c, 7, "rule", &t.Cause.Rule, NumRules)
-	codec.Number(c, 8, "term", &t.Cause.Term)
-	codec.String(c, 9, "check", &t.Cause.Check)
-	codec.Cause(c, 10, "cause", &t.Cause.Cause)
-	codec.Sender(c, 11, "by", &t.Cause.By)
-	codec.List(c, 12, "changes", &t.Cause.Changes, func(change *FieldChange) {
-		codec.String(c, 1, "field", &change.Field)
-		codec.String(c, 2, "old", &change.Old)
-		codec.String(c, 3, "new", &change.New)
-	})
-	codec.Bool(c, 13, "truncated", &t.Truncated)
-	codec.String(c, 14, "version", &t.Version)
-	codec.String(c, 15, "address", &t.Address)
-	codec.Enum(c, 16, "stage", &t.Cause.Stage, numStages)
-	codec.Optional(c, 17, "incident", &t.Cause.Incident, func(i *Incident) { i.Fields(c) })
-}
-
-func appendTransition(b []byte, t *Transition) []byte { return codec.Append(b, t.fields) }
-
-func decodeTransition(b []byte) (*Transition, error) {
-	t := &Transition{Cause: new(Cause)}
-	if err := codec.Decode(b, t.fields); err != nil {
-		return t, err
+func decodeRecord(b []byte) (r Record, err error) {
+	var header Header
+	if err := codec.Decode(b, func(c *codec.Coder) { recordFields(c, &header, &r) }); err != nil {
+		return nil, err
 	}
-	hasInstance := t.Service != "" && t.ID != ""
-	if !hasInstance || t.Cause.Rule == 0 {
-		return t, fmt.Errorf("%w: the instance or the rule is missing", codec.ErrCorrupt)
+	if r == nil {
+		return nil, fmt.Errorf("%w: the type of the record is unknown", codec.ErrCorrupt)
 	}
-	return t, nil
+	*r.Head() = header
+
+	_, isAboutCluster := r.(*ClusterChange)
+	lacksService := header.Service == ""
+	if lacksService != isAboutCluster || !r.isComplete() {
+		return nil, fmt.Errorf("%w: a field of a %T is missing or invalid", codec.ErrCorrupt, r)
+	}
+	if t, ok := r.(*Transition); ok {
+		t.Cause = t.Cause.shared()
+	}
+	return r, nil
 }

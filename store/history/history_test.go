@@ -3,26 +3,27 @@ package history
 import (
 	"errors"
 	"fmt"
-	"runtime"
+	"reflect"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/codec"
-	"github.com/musterhq/muster/store/memlimit"
 )
 
-func newTransition(n uint64) *Transition {
-	return &Transition{Service: "orders", ID: fmt.Sprint("i", n), Index: n, Time: int64(n), To: ConditionHealthy}
+func newTransition(n uint64, cause Cause) *Transition {
+	header := Header{Service: "orders", Index: n, Time: int64(n), By: &codec.Client{Address: "127.0.0.1"}}
+	return &Transition{Header: header, ID: fmt.Sprint("i", n), To: ConditionHealthy, Cause: &cause}
 }
 
 // changeHistory adds and removes random transitions.
 func changeHistory(t *rapid.T, h History) History {
 	for range rapid.IntRange(0, 600).Draw(t, "transitions") {
-		h = h.Add(newTransition(h.Next()), Cause{Rule: RuleRegistered, Term: h.Next() / 10})
+		h = h.Add(newTransition(h.Next(), Cause{Rule: RuleRegistered}))
 	}
 	for range rapid.IntRange(0, 50).Draw(t, "removed") {
 		for number := range h.Since(h.First() + uint64(rapid.IntRange(0, 700).Draw(t, "number"))) {
@@ -38,7 +39,7 @@ func TestHashOfHistory(t *testing.T) {
 		h := changeHistory(t, changeHistory(t, History{}))
 		var want codec.Hash
 		for number, transition := range h.Since(0) {
-			want.AddAll(transitionHash(number, transition))
+			want.AddAll(recordHash(number, transition))
 		}
 		if h.Hash() != want {
 			t.Fatal("the hash differs from that of the transitions")
@@ -46,116 +47,131 @@ func TestHashOfHistory(t *testing.T) {
 	})
 }
 
-func TestTransitionsShareTheirCause(t *testing.T) {
-	cause := func(node string) Cause {
-		return Cause{
-			Rule: RuleLeaseExpired, Term: 3, Cause: operation.Cause{Evidence: "no heartbeat", SeenBy: []string{node}},
-		}
+func TestTransitionsShareTheirCauseAndClient(t *testing.T) {
+	var h History
+	for n, node := range []string{"n1", "n1", "n2"} {
+		cause := Cause{Rule: RuleLeaseExpired, Cause: operation.Cause{Period: 3, SeenBy: []string{node}}}
+		h = h.Add(newTransition(uint64(n), cause))
 	}
-	h := History{}.Add(newTransition(0), cause("n1")).Add(newTransition(1), cause("n1")).
-		Add(newTransition(2), cause("n2"))
-	if h.At(0).Cause != h.At(1).Cause || h.At(1).Cause == h.At(2).Cause {
-		t.Errorf("got %p, %p, %p; want only the first two causes shared", h.At(0).Cause, h.At(1).Cause, h.At(2).Cause)
+	a, b, c := transitionAt(h, 0), transitionAt(h, 1), transitionAt(h, 2)
+	if a.Cause != b.Cause || b.Cause == c.Cause {
+		t.Errorf("got %p, %p, %p; want only the first two causes shared", a.Cause, b.Cause, c.Cause)
 	}
-}
-
-// BenchmarkHistoryMemory reports the memory per transition, with and without a common cause.
-func BenchmarkHistoryMemory(b *testing.B) {
-	for name, causes := range map[string]uint64{"common cause": 1, "different causes": memlimit.MaxInstances} {
-		b.Run(name, func(b *testing.B) {
-			for b.Loop() {
-				var before, after runtime.MemStats
-				runtime.GC()
-				runtime.ReadMemStats(&before)
-				var h History
-				for n := range uint64(memlimit.MaxInstances) {
-					evidence := fmt.Sprint("cause ", n%causes)
-					h = h.Add(newTransition(n), Cause{Rule: RuleReported, Cause: operation.Cause{Evidence: evidence}})
-				}
-				runtime.GC()
-				runtime.ReadMemStats(&after)
-				b.ReportMetric(float64(after.HeapAlloc-before.HeapAlloc)/memlimit.MaxInstances, "B/transition")
-				runtime.KeepAlive(h)
-			}
-		})
+	if a.By != c.By {
+		t.Error("equal clients are not shared")
 	}
 }
 
-func TestTransitionRoundTrip(t *testing.T) {
-	rapid.Check(t, func(t *rapid.T) {
-		want := &Transition{
-			Service: rapid.StringMatching("[!-~]{1,9}").Draw(t, "service"),
-			ID:      rapid.StringMatching("[!-~]{1,9}").Draw(t, "id"),
-			Index:   rapid.Uint64().Draw(t, "index"),
-			Time:    rapid.Int64().Draw(t, "time"),
-			From:    Condition(rapid.IntRange(0, int(NumConditions)-1).Draw(t, "from")),
-			To:      Condition(rapid.IntRange(0, int(NumConditions)-1).Draw(t, "to")),
+// sampleRecords returns a record of each type. All fields are set, with different values.
+func sampleRecords() []Record {
+	by := &codec.Client{Address: "a", UserAgent: "b", Name: "c", TokenID: "d"}
+	header := Header{Service: "s", Index: 1, Term: 2, Time: 3, By: by, truncated: true}
+	ofCluster := header
+	ofCluster.Service = ""
+	changes := []FieldChange{
+		{Field: FieldMetadata, Key: "k", Old: "", New: "text"},
+		{Field: FieldRetries, Old: 0, New: 4},
+		{Field: FieldEnforce, Old: true, New: false},
+		{Field: FieldTimeout, New: registry.Duration(5)},
+		{Field: FieldSplit, Key: "v", Old: 0.0, New: 3.07},
+		{Field: FieldRoutes},
+	}
+	figures := registry.RolloutFigures{
+		Calls: 1, Successful: 2, Failed: 3, ClientErrors: 4, Crashes: 5, Median: 6, P90: 7,
+	}
+	return []Record{
+		&Transition{
+			Header: header, ID: "i", Version: "v", Address: "e", From: ConditionHealthy, To: ConditionUnknown,
 			Cause: &Cause{
-				Rule: Rule(rapid.IntRange(1, int(NumRules)-1).Draw(t, "rule")),
-				By: codec.Client{
-					Address: rapid.String().Draw(t, "address"), UserAgent: rapid.String().Draw(t, "user agent"),
-				},
-				Term:  rapid.Uint64().Draw(t, "term"),
-				Check: rapid.String().Draw(t, "check"),
-				Cause: operation.Cause{
-					Evidence: rapid.String().Draw(t, "evidence"),
-					SeenBy:   rapid.SliceOfN(rapid.String(), 0, 3).Draw(t, "seen by"),
-				},
+				Rule: RuleExited, NewProcess: true, NewVersion: true, Check: "f", Text: "g", Host: "h",
+				Changes: changes,
+				Cause:   operation.Cause{SeenBy: []string{"n1"}, Period: 6, Since: operation.SinceNodeLost},
+				Exit:    &Exit{Exit: registry.Exit{Status: 7, Signal: "SIGKILL"}, Count: 8, First: 9},
 			},
-		}
-		for range rapid.IntRange(0, 2).Draw(t, "changes") {
-			change := FieldChange{
-				Field: rapid.String().Draw(t, "field"), Old: rapid.String().Draw(t, "old"),
-				New: rapid.String().Draw(t, "new"),
-			}
-			want.Cause.Changes = append(want.Cause.Changes, change)
-		}
-		got, err := decodeTransition(appendTransition(nil, want))
+		},
+		&PolicyChange{Header: header, Deleted: true, Changes: changes},
+		&RolloutChange{
+			Header: header, Version: "v", Stage: StagePromoted, Share: 7.5,
+			Reason: registry.RolloutReason{Code: registry.VerdictPassed, Canary: figures, Rest: figures, Period: 8},
+		},
+		&IncidentChange{Header: header, Incident: Incident{
+			Service: "s", Ended: true, Begin: 4, End: 5, Calls: 6, FailedCalls: 7, Incomplete: true, CallsStopped: true,
+			Result: "5xx", Version: "v", Instances: []string{"i"},
+		}},
+		&Failover{Header: header, Ended: true, Begin: 4, Sites: []string{"west"}, RemoteOnly: true},
+		&ClusterChange{
+			Header: ofCluster, Action: ActionRestored,
+			Start: NodeStart{Node: "n", Version: "v", At: 4, AfterCrash: true},
+		},
+	}
+}
+
+var compareRecords = cmp.Options{cmp.AllowUnexported(Header{}), cmpopts.EquateEmpty()}
+
+func TestRecordRoundTrip(t *testing.T) {
+	for _, want := range sampleRecords() {
+		got, err := decodeRecord(appendRecord(nil, want))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(want, got, cmpopts.EquateEmpty()); diff != "" {
-			t.Fatalf("(-want +got):\n%s", diff)
-		}
-		if want.From.String() == "" || want.Cause.Rule.String() == "" {
-			t.Fatal("it has no words for what it holds")
-		}
-	})
-}
-
-func TestDecodeTransitionRejectsUnknownValues(t *testing.T) {
-	good := Transition{Service: "a", ID: "b", Cause: &Cause{Rule: RuleRegistered}}
-	rule, condition, none := good, good, good
-	rule.Cause = &Cause{Rule: NumRules}
-	condition.To = NumConditions
-	none.ID = ""
-	for _, bad := range []Transition{rule, condition, none} {
-		if _, err := decodeTransition(appendTransition(nil, &bad)); !errors.Is(err, codec.ErrCorrupt) {
-			t.Errorf("%+v was read with the error %v; want ErrCorrupt", bad, err)
+		if diff := cmp.Diff(want, got, compareRecords); diff != "" {
+			t.Errorf("(-want +got):\n%s", diff)
 		}
 	}
 }
 
-func FuzzDecodeTransition(f *testing.F) {
-	f.Add(appendTransition(nil, &Transition{
-		Service: "a", ID: "b",
-		Cause: &Cause{Rule: RuleLeaseExpired, Cause: operation.Cause{Evidence: "late", SeenBy: []string{"n1"}}},
-	}))
-	f.Add(appendTransition(nil, &Transition{Service: "a", ID: "b", Cause: &Cause{
-		Rule: RuleRegistered, By: codec.Client{Address: "10.0.0.7", UserAgent: "curl/8"},
-		Changes: []FieldChange{{Field: "port", Old: "80", New: "81"}},
-	}}))
+// A cause that equal took for its neighbor's would be replaced by it.
+func TestCausesDifferInEveryField(t *testing.T) {
+	full := sampleRecords()[0].(*Transition).Cause
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[Cause]()) {
+		changed := *full
+		reflect.ValueOf(&changed).Elem().FieldByIndex(field.Index).SetZero()
+		if changed.equal(full) {
+			t.Errorf("causes that differ in %s are equal: set it in sampleRecords, and compare it", field.Name)
+		}
+	}
+}
+
+func TestDecodeRecordRejectsInvalidRecords(t *testing.T) {
+	header := Header{Service: "a"}
+	registered := &Cause{Rule: RuleRegistered}
+	for name, bad := range map[string]Record{
+		"unknown rule":           &Transition{Header: header, ID: "b", Cause: &Cause{Rule: NumRules}},
+		"unknown condition":      &Transition{Header: header, ID: "b", To: NumConditions, Cause: registered},
+		"no ID":                  &Transition{Header: header, Cause: registered},
+		"no service":             &Transition{ID: "b", Cause: registered},
+		"no cause":               &Transition{Header: header, ID: "b"},
+		"no exit":                &Transition{Header: header, ID: "b", Cause: &Cause{Rule: RuleExited}},
+		"no stage":               &RolloutChange{Header: header},
+		"no site":                &Failover{Header: header},
+		"another service":        &IncidentChange{Header: header, Incident: Incident{Service: "b"}},
+		"cluster with a service": &ClusterChange{Header: header, Action: ActionRestored},
+	} {
+		if _, err := decodeRecord(appendRecord(nil, bad)); !errors.Is(err, codec.ErrCorrupt) {
+			t.Errorf("%s: got the error %v, want ErrCorrupt", name, err)
+		}
+	}
+	if _, err := decodeRecord(nil); !errors.Is(err, codec.ErrCorrupt) {
+		t.Errorf("a record without a type has the error %v, want ErrCorrupt", err)
+	}
+}
+
+func FuzzDecodeRecord(f *testing.F) {
+	for _, r := range sampleRecords() {
+		f.Add(appendRecord(nil, r))
+	}
 	f.Fuzz(func(t *testing.T, b []byte) {
-		tr, err := decodeTransition(b)
+		r, err := decodeRecord(b)
 		if err != nil {
 			if !errors.Is(err, codec.ErrCorrupt) {
 				t.Fatal(err)
 			}
 			return
 		}
-		again, err := decodeTransition(appendTransition(nil, tr))
-		if err != nil || !cmp.Equal(tr, again, cmpopts.EquateEmpty()) {
-			t.Fatalf("%+v became %+v, error %v; want no change", tr, again, err)
+		new(Index).Reset(History{}.Add(r))
+		again, err := decodeRecord(appendRecord(nil, r))
+		if err != nil || !cmp.Equal(r, again, compareRecords) {
+			t.Fatalf("%+v became %+v, error %v; want no change", r, again, err)
 		}
 	})
 }

@@ -1,13 +1,21 @@
 package history
 
-import (
-	"slices"
+import "github.com/musterhq/muster/store/codec"
 
-	"github.com/musterhq/muster/store/codec"
-)
+// IncidentChange is the record of the beginning or the end of an incident.
+type IncidentChange struct {
+	Header
+	Incident Incident
+}
 
-// incidentID is the [Transition.ID] of the beginning and of the end of an incident.
-const incidentID = "failing calls"
+func (*IncidentChange) budget() budget              { return budgetIncidents }
+func (c *IncidentChange) isComplete() bool          { return c.Incident.Service == c.Service }
+func (c *IncidentChange) fields(coder *codec.Coder) { c.Incident.Fields(coder) }
+
+func (c *IncidentChange) size() int {
+	i := &c.Incident
+	return incidentChangeBytes + len(i.Service) + len(i.Result) + len(i.Version) + sizeOfStrings(i.Instances)
+}
 
 // Incident is a time in which the calls to a service were failing. It is recorded twice: while it
 // goes on, and when it has ended. The second record is complete without the first. The fields mean
@@ -21,7 +29,7 @@ type Incident struct {
 	Incomplete         bool
 	CallsStopped       bool
 
-	Result    string
+	Result    string // an api.Result
 	Version   string
 	Instances []string
 }
@@ -61,13 +69,8 @@ func (x *Index) RecordIncident(history History, o Origin, incident Incident) His
 	if !incident.canFollow(x.latestIncident(history, incident.Service)) {
 		return history
 	}
-
-	cause := Cause{Rule: RuleIncident, Term: o.Term, Incident: &incident}
-	if incident.Ended {
-		cause.Rule = RuleIncidentEnded
-	}
-	t := Transition{Service: incident.Service, ID: incidentID, Index: o.Index, Time: o.ProposedAt.UnixNano()}
-	return x.addWithinLimits(history, t, cause, o.Instances)
+	change := &IncidentChange{Header: o.header(incident.Service), Incident: incident}
+	return x.addWithinLimits(history, change, o.Instances)
 }
 
 // LatestIncidents returns the latest record of each service that has had an incident. Do not change
@@ -76,7 +79,7 @@ func (x *Index) LatestIncidents(history History) map[string]*Incident {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	latest := map[string]*Incident{}
-	for service := range x.byService[kindIncident] {
+	for service := range x.byService[budgetIncidents] {
 		if incident := x.latestIncident(history, service); incident != nil {
 			latest[service] = incident
 		}
@@ -85,36 +88,8 @@ func (x *Index) LatestIncidents(history History) map[string]*Incident {
 }
 
 func (x *Index) latestIncident(history History, service string) *Incident {
-	for _, number := range slices.Backward(x.byService[kindIncident][service]) {
-		// The history of a reader may be older than the numbers; see [Index.OfInstance].
-		if t := history.At(number); t != nil && t.Service == service {
-			return t.Cause.Incident
-		}
+	if change, ok := x.latest(history, budgetIncidents, service).(*IncidentChange); ok {
+		return &change.Incident
 	}
 	return nil
-}
-
-// Incidents returns the transitions of the incidents that a query includes, the oldest first. It
-// ignores the query's times and limit, because an incident lasts beyond the time of its records.
-func (x *Index) Incidents(history History, q Query) (transitions []*Transition) {
-	for _, number := range x.incidentNumbers() {
-		t := history.At(number)
-		if t == nil || t.Cause.Incident == nil {
-			continue // The history is older than the numbers.
-		}
-		if t.Index <= q.UpTo && q.includes(t.Service, t.ID) {
-			transitions = append(transitions, t)
-		}
-	}
-	return transitions
-}
-
-func (x *Index) incidentNumbers() (all []uint64) {
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	for _, numbers := range x.byService[kindIncident] {
-		all = append(all, numbers...)
-	}
-	slices.Sort(all)
-	return all
 }

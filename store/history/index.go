@@ -5,71 +5,146 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/musterhq/muster/registry/sitecopy"
 )
 
-// Index finds the transitions of an instance in the newest [History], and the transitions that
+// Index adds records to the newest [History], and finds the records of an instance and those that
 // exceed a limit. Readers may not see that history yet. Call Reset first. One goroutine may record
 // while any number of others query.
+//
+// What is recorded depends on the index. So everything in it except the counts must follow from the
+// history alone, or a node that has loaded a snapshot would record something else than the others.
 type Index struct {
 	counts [NumConditions][NumRules]atomic.Uint64
 
 	mu        sync.Mutex
-	lists     lists                    // of the kinds that are limited by instance
-	byService [numKinds]serviceLists   // of the other kinds
+	lists     lists                    // of the budgets that are limited by instance
+	byService [numBudgets]serviceLists // of the other budgets
 	full      map[instanceKey]struct{} // instances with MaxTransitionsPerInstance or more, which may have lost some
-	totals    [numKinds]struct {
+	known     knownVersions
+	totals    [numBudgets]struct {
 		bytes  int
-		oldest uint64 // no transition of the kind has a lower number
+		oldest uint64 // no record of the budget has a lower number
 	}
 }
 
+// instanceKey names an instance. With an empty ID, it stands for the policy of the service.
 type instanceKey struct{ service, id string }
+
+func instanceOf(r Record) instanceKey {
+	key := instanceKey{service: r.Head().Service}
+	if t, ok := r.(*Transition); ok {
+		key.id = t.ID
+	}
+	return key
+}
 
 // Reset makes a history the newest one.
 func (x *Index) Reset(history History) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	x.lists = newLists()
-	x.byService = [numKinds]serviceLists{kindRollout: {}, kindIncident: {}}
+	for b := range numBudgets {
+		x.byService[b] = serviceLists{}
+	}
 	x.full = map[instanceKey]struct{}{}
+	x.known = knownVersions{services: map[string]int{}, versions: map[serviceVersion]int{}}
 	clear(x.totals[:])
-	for number, t := range history.Since(0) {
-		x.add(t, number)
-		x.totals[kindOf(t, t.Cause)].bytes += sizeOf(t, t.Cause)
+	for number, r := range history.Since(0) {
+		x.add(r, number)
+		x.totals[r.budget()].bytes += sizeOf(r)
 	}
 }
 
-// add adds a transition to its list, and returns the list.
-func (x *Index) add(t *Transition, number uint64) []uint64 {
-	k := kindOf(t, t.Cause)
-	if k.isLimitedByService() {
-		return x.byService[k].add(t.Service, number)
+// add adds a record to its list, and returns the list.
+func (x *Index) add(r Record, number uint64) []uint64 {
+	x.known.count(r, 1)
+	b := r.budget()
+	if b.isLimitedByService() {
+		return x.byService[b].add(r.Head().Service, number)
 	}
-	key := listOf(t.Service, t.ID, k)
+	key := listOf(r)
 	numbers := append(x.lists.get(key), number)
 	x.lists.set(key, numbers)
-	if k == kindCondition && len(numbers) == MaxTransitionsPerInstance {
-		x.full[instanceKey{service: t.Service, id: t.ID}] = struct{}{}
+	if b == budgetConditions && len(numbers) == MaxTransitionsPerInstance {
+		x.full[instanceOf(r)] = struct{}{}
 	}
 	return numbers
 }
 
 func (x *Index) remove(history History, number uint64) History {
-	t := history.At(number)
-	k := kindOf(t, t.Cause)
-	x.totals[k].bytes -= sizeOf(t, t.Cause)
-	if k.isLimitedByService() {
-		x.byService[k].remove(t.Service, number)
+	r := history.At(number)
+	x.known.count(r, -1)
+	b := r.budget()
+	x.totals[b].bytes -= sizeOf(r)
+	if b.isLimitedByService() {
+		x.byService[b].remove(r.Head().Service, number)
 		return history.Remove(number)
 	}
 
-	key := listOf(t.Service, t.ID, k)
+	key := listOf(r)
 	numbers := without(x.lists.get(key), number)
 	x.lists.set(key, numbers)
-	if k == kindCondition && len(numbers) < MaxTransitionsPerInstance {
-		delete(x.full, instanceKey{service: t.Service, id: t.ID})
+	if b == budgetConditions && len(numbers) < MaxTransitionsPerInstance {
+		delete(x.full, instanceOf(r))
 	}
 	return history.Remove(number)
+}
+
+// latest returns the latest record of a service in a budget that is limited by service, or nil.
+func (x *Index) latest(history History, b budget, service string) Record {
+	for _, number := range slices.Backward(x.byService[b][service]) {
+		// The history of a reader may be older than the numbers; see [Index.OfInstance].
+		if r := history.At(number); r != nil && r.Head().Service == service {
+			return r
+		}
+	}
+	return nil
+}
+
+// transitionAt returns the record with a number, or nil unless it is a transition.
+func transitionAt(history History, number uint64) *Transition {
+	t, _ := history.At(number).(*Transition)
+	return t
+}
+
+// knownVersions counts the records that show which services and versions have run at this site.
+type knownVersions struct {
+	services map[string]int         // the transitions of instances
+	versions map[serviceVersion]int // those, and the records of rollouts
+}
+
+type serviceVersion struct{ service, version string }
+
+// count counts a record if by is 1, and takes that back if by is -1.
+func (k knownVersions) count(r Record, by int) {
+	switch r := r.(type) {
+	case *Transition:
+		if r.budget() != budgetFailedStarts && sitecopy.Site(r.ID) == "" {
+			addToCount(k.services, r.Service, by)
+			addToCount(k.versions, serviceVersion{service: r.Service, version: r.Version}, by)
+		}
+	case *RolloutChange:
+		addToCount(k.versions, serviceVersion{service: r.Service, version: r.Version}, by)
+	}
+}
+
+func addToCount[K comparable](counts map[K]int, key K, by int) {
+	counts[key] += by
+	if by < 0 && counts[key] == 0 {
+		delete(counts, key)
+	}
+}
+
+func (k knownVersions) hasInstances(service string) bool { return k.services[service] > 0 }
+
+// isNewVersion returns the value of [Cause.NewVersion] for a registration that is not counted yet.
+func (k knownVersions) isNewVersion(t *Transition) bool {
+	if t.Version == "" || sitecopy.Site(t.ID) != "" {
+		return false
+	}
+	return k.hasInstances(t.Service) && k.versions[serviceVersion{service: t.Service, version: t.Version}] == 0
 }
 
 // without removes a number from a sorted list that has it.
@@ -78,7 +153,7 @@ func without(numbers []uint64, number uint64) []uint64 {
 	return slices.Delete(numbers, n, n+1)
 }
 
-// serviceLists holds the numbers of the transitions of one kind by service, the oldest first.
+// serviceLists holds the numbers of the records of one budget by service, the oldest first.
 // No list is empty.
 type serviceLists map[string][]uint64
 
@@ -105,7 +180,7 @@ func (l serviceLists) longest() (longest []uint64) {
 	return longest
 }
 
-// lists holds the numbers of the transitions of each instance and kind, the oldest first.
+// lists holds the numbers of the records of each instance and budget, the oldest first.
 type lists struct {
 	// single has the lists with one number, which most lists are. Such a map is smaller, and has no
 	// pointers that the garbage collector must follow.
@@ -116,11 +191,13 @@ type lists struct {
 // listKey is the first half of a SHA-256, which needs less memory than the names of an instance.
 type listKey [16]byte
 
-func listOf(service, id string, k kind) listKey {
-	b := append(make([]byte, 0, 256), byte(k))
-	b = append(b, service...)
+func listOf(r Record) listKey { return instanceOf(r).list(r.budget()) }
+
+func (i instanceKey) list(of budget) listKey {
+	b := append(make([]byte, 0, 256), byte(of))
+	b = append(b, i.service...)
 	b = append(b, 0)
-	b = append(b, id...)
+	b = append(b, i.id...)
 	sum := sha256.Sum256(b)
 	return listKey(sum[:])
 }

@@ -3,28 +3,27 @@ package history
 import (
 	"cmp"
 	"reflect"
-	"strconv"
 	"strings"
 
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/codec"
 )
 
-// policyID is the [Transition.ID] of the change of a policy. No instance has an ID with a space.
-const policyID = "traffic policy"
+// PolicyChange is the record of a policy that a client has set or deleted.
+type PolicyChange struct {
+	Header
+	Deleted bool
+	Changes []FieldChange // empty after a deletion
+}
 
 // RecordPolicy adds the change of a policy to the newest history. Nil stands for no policy.
 func (x *Index) RecordPolicy(history History, o Origin, old, next *registry.Policy) History {
-	cause := Cause{Rule: RulePolicy, By: o.By, Term: o.Term}
-	if next == nil {
-		cause.Evidence = "deleted"
-	} else {
-		cause.Changes = changedPolicyFields(cmp.Or(old, &registry.Policy{}), next)
+	change := &PolicyChange{Header: o.header(strings.Clone(cmp.Or(old, next).Service)), Deleted: next == nil}
+	if next != nil {
+		change.Changes = changedPolicyFields(cmp.Or(old, &registry.Policy{}), next)
 	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	t := Transition{Service: cmp.Or(old, next).Service, ID: policyID, Index: o.Index, Time: o.ProposedAt.UnixNano()}
-	return x.addWithinLimits(history, t, cause, o.Instances)
+	return x.record(history, o, change)
 }
 
 func (x *Index) recordRestoredPolicies(history History, o Origin, before, next *catalog.State) History {
@@ -41,35 +40,38 @@ func (x *Index) recordRestoredPolicies(history History, o Origin, before, next *
 	return history
 }
 
-// changedPolicyFields compares two policies. The texts are a part of the replicated state, so they
-// must not change.
-func changedPolicyFields(old, next *registry.Policy) (changes []FieldChange) {
-	compare := func(field string, text func(*registry.Policy) string) {
-		from := text(old)
-		to := text(next)
-		if from != to {
-			changes = append(changes, FieldChange{
-				Field: field,
-				Old:   truncate(from, MaxEvidenceBytes),
-				New:   truncate(to, MaxEvidenceBytes),
-			})
-		}
-	}
-	compare("split", func(p *registry.Policy) string { return p.Split.String() })
-	compare("sticky.header", func(p *registry.Policy) string { return p.Sticky.Header })
-	compare("sticky.cookie", func(p *registry.Policy) string { return p.Sticky.Cookie })
-	compare("pin_header", func(p *registry.Policy) string { return p.PinHeader })
-	compare("timeout", func(p *registry.Policy) string { return strings.TrimPrefix(p.Timeout.String(), "0s") })
-	compare("try_timeout", func(p *registry.Policy) string { return strings.TrimPrefix(p.TryTimeout.String(), "0s") })
-	compare("retries", func(p *registry.Policy) string {
+// changedPolicyFields compares two policies. The lists come last, so that they displace nothing else.
+func changedPolicyFields(old, next *registry.Policy) []FieldChange {
+	oldAccess := cmp.Or(old.Access, &registry.Access{})
+	nextAccess := cmp.Or(next.Access, &registry.Access{})
+	retries := func(p *registry.Policy) any {
 		if p.Retries == nil {
-			return ""
+			return nil
 		}
-		return strconv.Itoa(*p.Retries)
-	})
-	compare("access", func(p *registry.Policy) string { return p.Access.String() })
-	if !reflect.DeepEqual(old.Routes, next.Routes) {
-		changes = append(changes, FieldChange{Field: "routes"})
+		return *p.Retries
 	}
-	return changes
+
+	var d diff
+	d.compare(FieldEnforce, "", oldAccess.Enforce, nextAccess.Enforce)
+	compareField(&d, FieldStickyHeader, old.Sticky.Header, next.Sticky.Header)
+	compareField(&d, FieldStickyCookie, old.Sticky.Cookie, next.Sticky.Cookie)
+	compareField(&d, FieldPinHeader, old.PinHeader, next.PinHeader)
+	compareField(&d, FieldTimeout, old.Timeout, next.Timeout)
+	compareField(&d, FieldTryTimeout, old.TryTimeout, next.TryTimeout)
+	d.compare(FieldRetries, "", retries(old), retries(next))
+	if !reflect.DeepEqual(old.Routes, next.Routes) {
+		d = append(d, FieldChange{Field: FieldRoutes})
+	}
+	compareMaps(&d, FieldSplit, old.Split, next.Split)
+	compareSets(&d, FieldAllow, oldAccess.Allow, nextAccess.Allow)
+	return d.shortened(maxPolicyChanges)
+}
+
+func (*PolicyChange) budget() budget   { return budgetConditions }
+func (*PolicyChange) isComplete() bool { return true }
+func (p *PolicyChange) size() int      { return policyChangeBytes + sizeOfChanges(p.Changes) }
+
+func (p *PolicyChange) fields(c *codec.Coder) {
+	codec.Bool(c, 1, "deleted", &p.Deleted)
+	changeFields(c, 2, &p.Changes)
 }

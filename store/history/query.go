@@ -12,7 +12,7 @@ func (x *Index) OfInstance(history History, service, id string, upTo uint64) (tr
 	for _, number := range numbers {
 		// The history may be older than the numbers. After a snapshot was installed, the same
 		// number may even belong to another instance.
-		t := history.At(number)
+		t := transitionAt(history, number)
 		if t == nil || t.Index > upTo {
 			continue
 		}
@@ -23,107 +23,113 @@ func (x *Index) OfInstance(history History, service, id string, upTo uint64) (tr
 	return transitions
 }
 
-// Query selects transitions.
+// Query selects records.
 type Query struct {
-	Service, ID  string    // empty for all
+	Service, ID  string    // empty for all; an ID selects only transitions
 	Services     []string  // sorted; the service must be one of them, unless there are none
 	Since, Until time.Time // zero for no limit
 	After, UpTo  uint64    // selects the log entries with After < index <= UpTo
 	Limit        int
 
-	Visible func(service string) bool // false hides a service; nil hides none
+	// Visible returns false to hide a service, or the records of the cluster for "". Nil hides nothing.
+	Visible func(service string) bool
 }
 
-func (q *Query) includes(service, id string) bool {
-	if _, found := slices.BinarySearch(q.Services, service); !found && len(q.Services) > 0 {
+func (q *Query) includes(i instanceKey) bool {
+	if _, found := slices.BinarySearch(q.Services, i.service); !found && len(q.Services) > 0 {
 		return false
 	}
-	if q.Service != "" && q.Service != service {
+	if q.Service != "" && q.Service != i.service {
 		return false
 	}
-	if q.ID != "" && q.ID != id {
+	if q.ID != "" && q.ID != i.id {
 		return false
 	}
-	return q.Visible == nil || q.Visible(service)
+	return q.Visible == nil || q.Visible(i.service)
 }
 
-// includesTime reports whether a time is between Since and Until.
-func (q *Query) includesTime(at time.Time) bool {
-	if at.Before(q.Since) {
+// overlaps reports whether a record lies between Since and Until, or a part of its crash loop does.
+func (q *Query) overlaps(r Record) bool {
+	began := r.Head().Time
+	if t, ok := r.(*Transition); ok {
+		began = t.Began()
+	}
+	if time.Unix(0, r.Head().Time).Before(q.Since) {
 		return false
 	}
-	return q.Until.IsZero() || !at.After(q.Until)
+	return q.Until.IsZero() || !time.Unix(0, began).After(q.Until)
 }
 
 // List is the result of a [Query].
 type List struct {
-	Transitions []*Transition // the newest first
-	More        bool          // older transitions match too, but the limit is reached
+	Records []Record // the newest first
+	More    bool     // older records match too, but the limit is reached
 
-	// CompleteSince is set if older transitions may have been removed: the list is complete only
-	// from this time on. Removed updates do not count. It is zero if the history reaches back to
-	// [Query.Since], and with [Query.After].
+	// CompleteSince is set if older records may have been removed: the list is complete only from this
+	// time on. Removed updates and failed starts do not count. It is zero if the history reaches back
+	// to [Query.Since], and with [Query.After].
 	CompleteSince time.Time
 }
 
-// Select returns transitions of all instances. The instances may have been deregistered.
+// Select returns the records that a query includes. Their instances may have been deregistered.
 func (x *Index) Select(history History, q Query) (list List) {
 	if q.After == 0 {
 		if begin := x.historyBegin(history, &q); begin.After(q.Since) {
 			list.CompleteSince = begin
 		}
 	}
-	for _, t := range history.Backward() {
-		if t.Index <= q.After {
+	for _, r := range history.Backward() {
+		index := r.Head().Index
+		if index <= q.After {
 			return list
 		}
-		if t.Index > q.UpTo || !q.includes(t.Service, t.ID) {
+		if index > q.UpTo || !q.includes(instanceOf(r)) {
 			continue
 		}
-		if !q.includesTime(time.Unix(0, t.Time)) {
-			continue // An older transition can have a later time, because the clocks of the leaders differ.
+		if !q.overlaps(r) {
+			continue // An older record can have a later time, because the clocks of the leaders differ.
 		}
-		if len(list.Transitions) == q.Limit {
+		if len(list.Records) == q.Limit {
 			list.More = true
 			return list
 		}
-		list.Transitions = append(list.Transitions, t)
+		list.Records = append(list.Records, r)
 	}
 	return list
 }
 
-// historyBegin returns the time since which no transition was removed that the query could include.
-// It returns the zero time if no limit can have removed such transitions.
+// historyBegin returns the time since which no record was removed that the query could include. It
+// returns the zero time if no limit can have removed such records.
 func (x *Index) historyBegin(history History, q *Query) (begin time.Time) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
-	// Collect the oldest transition that each limit has left: the size limits, and the limits of
-	// single instances.
+	// Collect the oldest record that each limit has left: the size limits, and the limits of single
+	// instances.
 	var oldest []uint64
 	if history.truncated() {
-		oldest = append(oldest, x.oldest(history, kindCondition))
+		oldest = append(oldest, x.oldest(history, budgetConditions))
 	}
 	for key := range x.full {
-		if q.includes(key.service, key.id) {
-			numbers := x.lists.get(listOf(key.service, key.id, kindCondition))
-			if first, found := latestBurst(history, numbers); found {
+		if q.includes(key) {
+			if first, found := latestBurst(history, x.lists.get(key.list(budgetConditions))); found {
 				oldest = append(oldest, first)
 			}
 		}
 	}
-	oldest = append(oldest, x.oldestByService(history, kindRollout, rolloutID, q)...)
-	oldest = append(oldest, x.oldestByService(history, kindIncident, incidentID, q)...)
+	for _, b := range []budget{budgetRollouts, budgetIncidents, budgetFailovers} {
+		oldest = append(oldest, x.oldestByService(history, b, q)...)
+	}
 
 	for _, number := range oldest {
-		if t := history.At(number); t != nil && time.Unix(0, t.Time).After(begin) {
-			begin = time.Unix(0, t.Time)
+		if r := history.At(number); r != nil && time.Unix(0, r.Head().Time).After(begin) {
+			begin = time.Unix(0, r.Head().Time)
 		}
 	}
 	return begin
 }
 
-// latestBurst returns the first of the latest transitions that have reached the limit of their
+// latestBurst returns the first of the latest records that have reached the limit of their
 // instance.
 func latestBurst(history History, numbers []uint64) (first uint64, found bool) {
 	for n := len(numbers) - MaxTransitionsPerInstance; n >= 0; n-- {
@@ -134,31 +140,30 @@ func latestBurst(history History, numbers []uint64) (first uint64, found bool) {
 	return 0, false
 }
 
-// oldestByService returns the oldest transitions that [Index.nextToRemove] may have left of a kind:
-// the oldest of all, and those of the services that have the most. id is the ID of the kind's
-// transitions.
-func (x *Index) oldestByService(history History, k kind, id string, q *Query) (oldest []uint64) {
-	const maxTransitionBytes = 4 << 10
-	isFull := x.totals[k].bytes+maxTransitionBytes > sizeLimits[k].Bytes(0)
+// oldestByService returns the oldest records that [Index.nextToRemove] may have left of a budget:
+// the oldest of all, and those of the services that have the most.
+func (x *Index) oldestByService(history History, b budget, q *Query) (oldest []uint64) {
+	const maxRecordBytes = 4 << 10
+	isFull := x.totals[b].bytes+maxRecordBytes > sizeLimits[b].Bytes(0)
 	if !isFull {
 		return nil
 	}
-	oldest = append(oldest, x.oldest(history, k))
+	oldest = append(oldest, x.oldest(history, b))
 
-	longest := x.byService[k].longest()
+	longest := x.byService[b].longest()
 	first := history.At(oldest[0])
 	last := history.At(longest[len(longest)-1])
 	if first == nil || last == nil {
 		return oldest // The history of a reader is older than the numbers.
 	}
-	if time.Duration(last.Time-first.Time) > protectedAge {
-		return oldest // There has always been an old transition to remove.
+	if time.Duration(last.Head().Time-first.Head().Time) > protectedAge {
+		return oldest // There has always been an old record to remove.
 	}
 
-	// A service that has just lost a transition has two fewer than one that has just gained one.
+	// A service that has just lost a record has two fewer than one that has just gained one.
 	nearlyTheMost := len(longest) - 2
-	for service, numbers := range x.byService[k] {
-		if len(numbers) >= nearlyTheMost && q.includes(service, id) {
+	for service, numbers := range x.byService[b] {
+		if len(numbers) >= nearlyTheMost && q.includes(instanceKey{service: service}) {
 			oldest = append(oldest, numbers[0])
 		}
 	}
@@ -169,9 +174,11 @@ func (x *Index) oldestByService(history History, k kind, id string, q *Query) (o
 func (x *Index) newestFirst(service, id string) []uint64 {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	conditions := x.lists.get(listOf(service, id, kindCondition))
-	updates := x.lists.get(listOf(service, id, kindUpdate))
-	numbers := slices.Concat(conditions, updates)
+	instance := instanceKey{service: service, id: id}
+	var numbers []uint64
+	for _, b := range []budget{budgetConditions, budgetUpdates, budgetFailedStarts} {
+		numbers = append(numbers, x.lists.get(instance.list(b))...)
+	}
 	slices.Sort(numbers)
 	slices.Reverse(numbers)
 	return numbers

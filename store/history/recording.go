@@ -1,23 +1,15 @@
 package history
 
 import (
-	"time"
+	"slices"
 
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
-	"github.com/musterhq/muster/store/codec"
 )
 
-// Origin is the log entry and the client from which a change came.
-type Origin struct {
-	Index, Term uint64
-	ProposedAt  time.Time
-	By          codec.Client
-	Instances   int // in the registry after the change, for the size limits
-}
-
 // Record adds a change to the newest history if it changes the condition of the instance, its
-// registration or the reason of its maintenance, or if the lease of an unhealthy instance expires.
+// process, its registration or the reason of its maintenance, or if the lease of an unhealthy
+// instance expires.
 func (x *Index) Record(history History, o Origin, change operation.Change) History {
 	from := ConditionOf(change.Old)
 	to := ConditionOf(change.New)
@@ -25,53 +17,74 @@ func (x *Index) Record(history History, o Origin, change operation.Change) Histo
 		return history
 	}
 	cause := Explain(change)
-	// The details are the registration, and the reason of the maintenance.
-	detailsChanged := cause.Changes != nil || cause.Rule == RuleMaintenance
-	// If a check has failed first, only the lease tells that the process is gone.
-	confirmsCrash := from == ConditionUnhealthy && cause.IsLostHeartbeat()
-	isWorthRecording := from != to || detailsChanged || confirmsCrash
+	detailsChanged := cause.NewProcess || cause.Changes != nil || cause.Rule == RuleMaintenance
+	// If a check has failed first, only the lease tells that the process no longer runs or is cut off.
+	fellSilent := from == ConditionUnhealthy && cause.IsLostHeartbeat()
+	isWorthRecording := from != to || detailsChanged || fellSilent
 	if !isWorthRecording {
 		return history
 	}
 
-	cause.By = o.By
-	cause.Term = o.Term
-	x.counts[to][cause.Rule].Add(1)
 	instance := change.Instance()
-	t := Transition{
-		Service: instance.Service,
+	t := &Transition{
+		Header:  o.header(instance.Service),
 		ID:      instance.ID,
 		Version: instance.Version(),
 		Address: instance.Address,
-		Index:   o.Index,
-		Time:    o.ProposedAt.UnixNano(),
 		From:    from,
 		To:      to,
 	}
+	t.copyStrings()
 
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	return x.addWithinLimits(history, t, cause, o.Instances)
+	bringsVersion := from == ConditionAbsent || slices.ContainsFunc(cause.Changes, FieldChange.IsVersion)
+	if cause.Rule == RuleRegistered && bringsVersion {
+		cause.NewVersion = x.known.isNewVersion(t)
+	}
+	t.Cause = cause.shared()
+	if cause.Exit != nil {
+		return x.addExit(history, t, o.Instances)
+	}
+	x.counts[to][cause.Rule].Add(1)
+	return x.addWithinLimits(history, t, o.Instances)
 }
 
-// RecordRestore adds the differences between two states to the newest history.
+// RecordRestore adds a restore to the newest history, with the differences between the two states.
 func (x *Index) RecordRestore(history History, o Origin, before, next *catalog.State) History {
+	o.Instances = next.Len()
+	history = x.record(history, o, &ClusterChange{Header: o.header(""), Action: ActionRestored})
+
 	old := before.Txn()
 	restored := next.Txn()
-	o.Instances = next.Len()
+	var ofCopies []operation.Change
+	record := func(change operation.Change) {
+		history = x.Record(history, o, change)
+		if gainOfCopies(change) != 0 {
+			ofCopies = append(ofCopies, change)
+		}
+	}
 	for service := range before.Services() {
 		for i := range service.Instances() {
-			history = x.Record(history, o, operation.Change{Old: i, New: restored.Instance(i.Service, i.ID)})
+			record(operation.Change{Old: i, New: restored.Instance(i.Service, i.ID)})
 		}
 	}
 	for service := range next.Services() {
 		for i := range service.Instances() {
 			if old.Instance(i.Service, i.ID) == nil {
-				history = x.Record(history, o, operation.Change{New: i})
+				record(operation.Change{New: i})
 			}
 		}
 	}
+	history = x.RecordFailovers(history, o, slices.Values(ofCopies), restored.HealthyCopies)
 	return x.recordRestoredPolicies(history, o, before, next)
+}
+
+// record takes the lock, and adds a record to the newest history.
+func (x *Index) record(history History, o Origin, r Record) History {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.addWithinLimits(history, r, o.Instances)
 }
 
 // Count returns how many transitions to a condition this node has recorded since its start.

@@ -2,7 +2,6 @@ package history
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/musterhq/muster/store/memlimit"
@@ -15,122 +14,123 @@ const (
 	MaxTransitionsPerInstance = 100
 	burstPeriod               = 24 * time.Hour
 
-	// protectedAge is how long the rollouts and incidents of a service are kept while another
-	// service has more of them.
+	// protectedAge is how long the rollouts, incidents and failovers of a service are kept while
+	// another service has more of them.
 	protectedAge = 15 * 24 * time.Hour
 
-	// maxVersionBytes limits [Transition.Version].
-	maxVersionBytes = 128
+	// MaxVersionBytes limits [Transition.Version].
+	MaxVersionBytes = 128
 
 	// MaxUpdatesPerInstance is how many updates of one instance are kept. Updates have limits of
 	// their own, because some clients register again with new metadata every few seconds.
 	MaxUpdatesPerInstance = 10
 
-	// transitionBytes estimates the memory of a transition without its strings. It assumes that the
-	// transition has a cause and an entry in the [Index] of its own.
-	transitionBytes = 416
-
-	// The memory of an element of the lists in a [Cause], without the content of its strings.
-	seenByBytes      = 16
-	fieldChangeBytes = 48
-
-	// The memory of an [Incident] and of one of its instances, likewise.
-	incidentBytes         = 128
-	incidentInstanceBytes = 16
+	// maxFailedStartsPerInstance limits a crash loop whose exits differ; see [Exit].
+	maxFailedStartsPerInstance = 10
 )
 
-// kind separates transitions with different limits.
-type kind int
+// These constants estimate memory in bytes, without the content of strings; see package memlimit.
+// Those of the records include their slot in the history and an entry in the [Index] of their own.
+const (
+	transitionBytes     = 320
+	policyChangeBytes   = 224
+	rolloutChangeBytes  = 416
+	incidentChangeBytes = 288
+	failoverBytes       = 224
+	clusterChangeBytes  = 160
+
+	// The parts that a record refers to.
+	clientBytes      = 80
+	causeBytes       = 144
+	exitBytes        = 48
+	fieldChangeBytes = 112
+	stringBytes      = 16 // of an element in a list
+)
+
+// budget separates records with different size limits, so that a flood of one kind can't push out
+// the others.
+type budget int
 
 const (
-	kindCondition kind = iota // the condition or the process of an instance has changed, or a policy
-	kindUpdate                // something else of an instance has changed, such as its port
-	kindRollout
-	kindIncident
-	numKinds
+	budgetConditions   budget = iota // the condition, the process or the policy has changed
+	budgetUpdates                    // something else of an instance has changed, such as its port
+	budgetFailedStarts               // of processes that were never registered
+	budgetRollouts
+	budgetIncidents
+	budgetFailovers
+	budgetCluster
+	numBudgets
 )
 
-func kindOf(t *Transition, cause *Cause) kind {
-	switch {
-	case t.ID == rolloutID:
-		return kindRollout
-	case t.ID == incidentID:
-		return kindIncident
-	case t.ID == policyID, t.From != t.To, cause.HasChanged(ProcessField), cause.IsLostHeartbeat():
-		return kindCondition
-	default:
-		return kindUpdate
-	}
+// isLimitedByService reports whether the services share the budget fairly. The records of the other
+// budgets are too frequent for that search, and have a limit for each instance instead.
+func (b budget) isLimitedByService() bool { return b >= budgetRollouts }
+
+var sizeLimits = [numBudgets]memlimit.Records{
+	budgetConditions:   memlimit.Transitions,
+	budgetUpdates:      memlimit.Updates,
+	budgetFailedStarts: memlimit.FailedStarts,
+	budgetRollouts:     memlimit.Rollouts,
+	budgetIncidents:    memlimit.Incidents,
+	budgetFailovers:    memlimit.Failovers,
+	budgetCluster:      memlimit.ClusterChanges,
 }
 
-// isLimitedByService reports whether the services share the size limit of the kind fairly. The other
-// kinds are too frequent for that search, and have a limit for each instance instead.
-func (k kind) isLimitedByService() bool { return k == kindRollout || k == kindIncident }
-
-var sizeLimits = [numKinds]memlimit.Records{
-	kindCondition: memlimit.Transitions,
-	kindUpdate:    memlimit.Updates,
-	kindRollout:   memlimit.Rollouts,
-	kindIncident:  memlimit.Incidents,
-}
-
-// maxRecords returns how many transitions can fit into the largest size limits.
+// maxRecords returns how many of the smallest records fit into the largest size limits.
 func maxRecords() int {
 	bytes := 0
 	for _, limit := range sizeLimits {
 		bytes += limit.Bytes(memlimit.MaxInstances)
 	}
-	return bytes / transitionBytes
+	return bytes / clusterChangeBytes
 }
 
-// sizeOf estimates the memory of a transition; see package memlimit.
-func sizeOf(t *Transition, c *Cause) int {
-	size := transitionBytes + len(t.Service) + len(t.ID) + len(t.Version) + len(t.Address)
-	size += len(c.By.Address) + len(c.By.UserAgent) + len(c.By.Identity)
-	size += len(c.Check) + len(c.Evidence)
-	for _, node := range c.SeenBy {
-		size += seenByBytes + len(node)
-	}
-	for _, change := range c.Changes {
-		size += fieldChangeBytes + len(change.Field) + len(change.Old) + len(change.New)
-	}
-	if i := c.Incident; i != nil {
-		size += incidentBytes + len(i.Service) + len(i.Result) + len(i.Version)
-		for _, id := range i.Instances {
-			size += incidentInstanceBytes + len(id)
-		}
+// sizeOf estimates the memory of a record, as if it shared nothing with its neighbors.
+func sizeOf(r Record) int {
+	size := r.size() + len(r.Head().Service)
+	if by := r.Head().By; by != nil {
+		size += clientBytes + len(by.Address) + len(by.UserAgent) + len(by.Name) + len(by.TokenID)
 	}
 	return size
 }
 
-// addWithinLimits adds a transition to the history of a registry with a number of instances. It
-// removes the transitions that exceed a size limit, and one transition of the same instance if the
-// instance has too many.
-func (x *Index) addWithinLimits(history History, t Transition, cause Cause, instances int) History {
-	t.copyStrings()
-	k := kindOf(&t, &cause)
-	t.Truncated = history.truncated()
-	x.totals[k].bytes += sizeOf(&t, &cause)
+func sizeOfStrings(list []string) (size int) {
+	for _, text := range list {
+		size += stringBytes + len(text)
+	}
+	return size
+}
 
-	// Check the size limits of all kinds, because they shrink with the registry.
-	for each := range numKinds {
+// addWithinLimits adds a record to the history of a registry with a number of instances. It removes
+// the records that exceed a size limit, and one record of the same instance if the instance has too
+// many.
+func (x *Index) addWithinLimits(history History, r Record, instances int) History {
+	head := r.Head()
+	head.truncated = history.truncated()
+	b := r.budget()
+	x.totals[b].bytes += sizeOf(r)
+
+	// Check all size limits, because they shrink with the registry.
+	for each := range numBudgets {
 		for x.totals[each].bytes > sizeLimits[each].Bytes(instances) {
-			number := x.nextToRemove(history, each, t.Time)
+			number := x.nextToRemove(history, each, head.Time)
 			if number+1 >= history.Next() {
-				break // The newest transition must stay; see [History.Remove].
+				break // The newest record must stay; see [History.Remove].
 			}
 			history = x.remove(history, number)
-			t.Truncated = t.Truncated || each == kindCondition
+			head.truncated = head.truncated || each == budgetConditions
 		}
 	}
 
-	history = history.Add(&t, cause)
-	numbers := x.add(&t, history.Next()-1)
+	history = history.Add(r)
+	numbers := x.add(r, history.Next()-1)
 
-	if k == kindUpdate && len(numbers) > MaxUpdatesPerInstance {
+	switch {
+	case b == budgetUpdates && len(numbers) > MaxUpdatesPerInstance:
 		return x.remove(history, mostRepeated(history, numbers))
-	}
-	if k == kindCondition && len(numbers) > MaxTransitionsPerInstance {
+	case b == budgetFailedStarts && len(numbers) > maxFailedStartsPerInstance:
+		return x.remove(history, numbers[0])
+	case b == budgetConditions && len(numbers) > MaxTransitionsPerInstance:
 		latest := numbers[len(numbers)-MaxTransitionsPerInstance-1:]
 		if isBurst(history, latest) {
 			return x.remove(history, latest[0])
@@ -139,42 +139,35 @@ func (x *Index) addWithinLimits(history History, t Transition, cause Cause, inst
 	return history
 }
 
-// copyStrings copies the strings with one allocation, because a substring would keep the whole
-// registration in memory.
-func (t *Transition) copyStrings() {
-	if len(t.Version) > maxVersionBytes {
-		t.Version = strings.ToValidUTF8(t.Version[:maxVersionBytes], "")
-	}
-	copied := t.Service + t.ID + t.Version + t.Address
-	for _, field := range [...]*string{&t.Service, &t.ID, &t.Version, &t.Address} {
-		length := len(*field)
-		*field = copied[:length]
-		copied = copied[length:]
-	}
-}
-
-// isBurst reports whether a list of transitions lies within a burstPeriod, or has one version at both
-// ends.
+// isBurst reports whether the records of an instance lie within a burstPeriod, or have one version at
+// both ends. The records of a policy have no version, so it is always true for them.
 func isBurst(history History, numbers []uint64) bool {
 	first := history.At(numbers[0])
 	last := history.At(numbers[len(numbers)-1])
 	if first == nil || last == nil {
 		return false // The history of a reader is older than the numbers.
 	}
-	return first.Version == last.Version || time.Duration(last.Time-first.Time) < burstPeriod
+	return versionOf(first) == versionOf(last) || time.Duration(last.Head().Time-first.Head().Time) < burstPeriod
 }
 
-// nextToRemove returns the number of the transition that makes room in a kind at a time, or the
-// next number if the kind has none.
-func (x *Index) nextToRemove(history History, k kind, now int64) uint64 {
-	oldest := x.oldest(history, k)
-	if !k.isLimitedByService() || oldest == history.Next() {
+func versionOf(r Record) string {
+	if t, ok := r.(*Transition); ok {
+		return t.Version
+	}
+	return ""
+}
+
+// nextToRemove returns the number of the record that makes room in a budget at a time, or the next
+// number if the budget has none.
+func (x *Index) nextToRemove(history History, b budget, now int64) uint64 {
+	oldest := x.oldest(history, b)
+	if !b.isLimitedByService() || oldest == history.Next() {
 		return oldest
 	}
-	if age := time.Duration(now - history.At(oldest).Time); age > protectedAge {
+	if age := time.Duration(now - history.At(oldest).Head().Time); age > protectedAge {
 		return oldest
 	}
-	return x.byService[k].longest()[0]
+	return x.byService[b].longest()[0]
 }
 
 // mostRepeated groups the updates of an instance by the fields that they change, and returns the
@@ -183,10 +176,12 @@ func (x *Index) nextToRemove(history History, k kind, now int64) uint64 {
 func mostRepeated(history History, numbers []uint64) (oldest uint64) {
 	changes := make([][]FieldChange, len(numbers))
 	for n, number := range numbers {
-		changes[n] = history.At(number).Cause.Changes
+		changes[n] = transitionAt(history, number).Cause.Changes
 	}
 
-	sameField := func(a, b FieldChange) bool { return a.Field == b.Field }
+	sameField := func(a, b FieldChange) bool {
+		return a.Field == b.Field && (a.Key == b.Key || a.Field == FieldTags) // A tag has no name apart from its value.
+	}
 	most := 0
 	for n, number := range numbers {
 		count := 0
@@ -207,12 +202,11 @@ func mostRepeated(history History, numbers []uint64) (oldest uint64) {
 	return oldest
 }
 
-// oldest returns the number of the oldest transition of a kind, or the next number if there is
-// none.
-func (x *Index) oldest(history History, k kind) uint64 {
-	for number, t := range history.Since(x.totals[k].oldest) {
-		if kindOf(t, t.Cause) == k {
-			x.totals[k].oldest = number
+// oldest returns the number of the oldest record of a budget, or the next number if there is none.
+func (x *Index) oldest(history History, b budget) uint64 {
+	for number, r := range history.Since(x.totals[b].oldest) {
+		if r.budget() == b {
+			x.totals[b].oldest = number
 			return number
 		}
 	}

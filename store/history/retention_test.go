@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"runtime"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -52,35 +52,45 @@ func (r *recorder) rules(n int) (rules []Rule) {
 	return rules
 }
 
-// wantConsistent loads the records of the history, and compares the result and its index with the recorder.
-func (r *recorder) wantConsistent(t *testing.T, transitions int) {
-	t.Helper()
-	var loaded History
+// reloaded returns what a node has after it has loaded the records of the history.
+func (r *recorder) reloaded(t interface{ Fatal(...any) }) *recorder {
+	fresh := &recorder{instances: r.instances}
 	var err error
 	for segment := range r.history.Segments() {
 		for key, value := range segment.Records {
-			if loaded, err = loaded.Load(key, value); err != nil {
+			if fresh.history, err = fresh.history.Load(key, value); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
+	fresh.index.Reset(fresh.history)
+	return fresh
+}
+
+// wantConsistent loads the records of the history, and compares the result and its index with the recorder.
+func (r *recorder) wantConsistent(t *testing.T, transitions int) {
+	t.Helper()
+	reloaded := r.reloaded(t)
+	loaded, fresh := reloaded.history, &reloaded.index
 	if loaded.Len() != transitions || loaded.Hash() != r.history.Hash() || loaded.Next() != r.history.Next() {
 		t.Errorf("loaded %d transitions below %d with the hash %s, want %d below %d with %s",
 			loaded.Len(), loaded.Next(), loaded.Hash(), transitions, r.history.Next(), r.history.Hash())
 	}
-	var fresh Index
-	fresh.Reset(loaded)
 	got, want := r.index.lists, fresh.lists
 	if !maps.Equal(got.single, want.single) || !maps.EqualFunc(got.several, want.several, slices.Equal) {
 		t.Errorf("the index has %d short and %d long lists, want the same %d and %d as a new one",
 			len(got.single), len(got.several), len(want.single), len(want.several))
 	}
-	for k := range numKinds {
+	if got, want := r.index.known, fresh.known; !maps.Equal(got.services, want.services) ||
+		!maps.Equal(got.versions, want.versions) {
+		t.Errorf("the index knows %v, want %v like a new one", got, want)
+	}
+	for k := range numBudgets {
 		if !maps.EqualFunc(r.index.byService[k], fresh.byService[k], slices.Equal) {
-			t.Errorf("the lists of kind %d differ from those of a new index", k)
+			t.Errorf("the lists of budget %d differ from those of a new index", k)
 		}
 		if got, want := r.index.totals[k].bytes, fresh.totals[k].bytes; got != want {
-			t.Errorf("the index counts %d bytes of kind %d, want %d like a new one", got, k, want)
+			t.Errorf("the index counts %d bytes of budget %d, want %d like a new one", got, k, want)
 		}
 	}
 }
@@ -148,7 +158,7 @@ func TestUpdatesOfManyInstancesKeepTransitions(t *testing.T) {
 		}
 	}
 	newest := r.history.Newest()
-	updates := memlimit.Updates.Bytes(0) / sizeOf(newest, newest.Cause)
+	updates := memlimit.Updates.Bytes(0) / sizeOf(newest)
 	if n := len(r.rules(0)); n < 2 || n >= 9 {
 		t.Errorf("%d transitions of the first instance are kept, want its registration and only its last updates", n)
 	}
@@ -162,7 +172,8 @@ func (r *recorder) origin(at time.Time) Origin {
 	by := codec.Client{
 		Address:   "192.168.100.100",
 		UserAgent: "muster (deploy@production-worker-12)",
-		Identity:  "token payment-gateway (5d41402abc4b2a76)",
+		Name:      "payment-gateway",
+		TokenID:   "5d41402abc4b2a76",
 	}
 	return Origin{Index: r.history.Next() + 1, ProposedAt: at, Instances: r.instances, By: by}
 }
@@ -177,6 +188,7 @@ func (r *recorder) incident(service string, at time.Time) {
 // release records a rollout with four steps, which replaces ten instances that keep their IDs.
 func (r *recorder) release(service string, at time.Time) {
 	version := at.Format("2006.01.02-15.04.05")
+	passed := operation.UpdateCheck{Check: "http", Report: registry.Report{Status: registry.Healthy}}
 	for n := range 10 {
 		unknown := registry.Instance{Service: service, ID: fmt.Sprint("192.168.100.100:808", n)}
 		unknown.Address = "192.168.100.100"
@@ -186,7 +198,7 @@ func (r *recorder) release(service string, at time.Time) {
 		for _, change := range []operation.Change{
 			{Old: &healthy, Op: operation.Deregister{}},
 			{New: &unknown, Op: operation.Register{}},
-			{Old: &unknown, New: &healthy, Op: operation.UpdateCheck{Check: "http"}},
+			{Old: &unknown, New: &healthy, Op: passed},
 		} {
 			r.history = r.index.Record(r.history, r.origin(at), change)
 		}
@@ -198,7 +210,7 @@ func (r *recorder) release(service string, at time.Time) {
 		rollout.Step = step
 		if step == 5 {
 			rollout.State = registry.RolloutPromoted
-			rollout.Reason = strings.Repeat("x", MaxEvidenceBytes)
+			rollout.Reason = registry.RolloutReason{Code: registry.VerdictPassed}
 		}
 		next := &registry.Policy{Service: service, Rollout: rollout}
 		r.history = r.index.RecordRollout(r.history, r.origin(at), old, next)
@@ -210,22 +222,94 @@ func (r *recorder) of(service string) List {
 	return r.index.Select(r.history, Query{Service: service, UpTo: math.MaxUint64, Limit: math.MaxInt})
 }
 
+const releasesPerDay = 20
+
+// twoWeeks returns the history of 50 services with ten instances each, in which some services have had releases.
+func twoWeeks(released int) *recorder {
+	r := newRecorder()
+	r.instances = 50 * 10
+	for n := range 14 * releasesPerDay {
+		at := time.Unix(0, 0).Add(time.Duration(n) * 24 * time.Hour / releasesPerDay)
+		service := fmt.Sprint("payment-gateway-", n%released)
+		r.release(service, at)
+		r.incident(service, at)
+	}
+	return r
+}
+
 func TestTwoWeeksOfReleasesAreKept(t *testing.T) {
-	const releasesPerDay = 20
 	for _, released := range []int{50, 1} { // The releases are spread over all services, or one has them all.
-		r := newRecorder()
-		r.instances = 50 * 10
-		for n := range 14 * releasesPerDay {
-			at := time.Unix(0, 0).Add(time.Duration(n) * 24 * time.Hour / releasesPerDay)
-			service := fmt.Sprint("payment-gateway-", n%released)
-			r.release(service, at)
-			r.incident(service, at)
-		}
+		r := twoWeeks(released)
 		r.wantConsistent(t, 14*releasesPerDay*(30+6+2))
 		if since := r.of("").CompleteSince; !since.IsZero() {
 			t.Errorf("%d services: the history is complete only since %s", released, since)
 		}
 	}
+}
+
+// liveBytes returns the memory that the result of a function keeps.
+func liveBytes(build func() any) float64 {
+	var before, after runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&before)
+	result := build()
+	runtime.GC()
+	runtime.ReadMemStats(&after)
+	runtime.KeepAlive(result)
+	return float64(after.HeapAlloc) - float64(before.HeapAlloc)
+}
+
+// BenchmarkTwoWeeksMemory reports the memory of two weeks of history with its index, as it was recorded, and after a
+// node has loaded it.
+func BenchmarkTwoWeeksMemory(b *testing.B) {
+	for b.Loop() {
+		var r *recorder
+		b.ReportMetric(liveBytes(func() any { r = twoWeeks(50); return r })/(1<<20), "MiB-recorded")
+		b.ReportMetric(liveBytes(func() any { return r.reloaded(b) })/(1<<20), "MiB-loaded")
+		runtime.KeepAlive(r)
+	}
+}
+
+// The limits only protect a node if the estimates are not below the real memory. Here no two records share anything.
+func TestSizesAreNotUnderestimated(t *testing.T) {
+	for name, next := range map[string]func(n int) Record{
+		"registration": func(n int) Record { return transitionOf(n, Cause{Rule: RuleRegistered}) },
+		"check": func(n int) Record {
+			return transitionOf(n, Cause{Rule: RuleCheckFailed, Check: "http", Text: idOf(n), Cause: operation.Cause{
+				SeenBy: []string{"n1", "n2"},
+			}})
+		},
+		"exit": func(n int) Record { return transitionOf(n, Cause{Rule: RuleExited, Exit: &Exit{Count: n}}) },
+		"policy": func(n int) Record {
+			return &PolicyChange{Changes: []FieldChange{{Field: FieldPinHeader, Old: idOf(n), New: idOf(n)}}}
+		},
+		"rollout":  func(n int) Record { return &RolloutChange{Stage: StageStarted, Version: idOf(n)} },
+		"incident": func(n int) Record { return &IncidentChange{Incident: Incident{Service: idOf(n)}} },
+		"failover": func(int) Record { return &Failover{Sites: []string{"west"}} },
+		"cluster": func(n int) Record {
+			return &ClusterChange{Action: ActionNodeStarted, Start: NodeStart{Node: idOf(n)}}
+		},
+	} {
+		r, estimate := newRecorder(), 0
+		const records = 5000
+		for n := range records {
+			record := next(n)
+			record.Head().By = &codec.Client{Address: idOf(n)}
+			if record.budget() != budgetCluster {
+				record.Head().Service = idOf(n)
+			}
+			estimate += sizeOf(record)
+			r.history = r.history.Add(record)
+		}
+		if used := liveBytes(func() any { return r.reloaded(t) }); used > float64(estimate) {
+			t.Errorf("%s: a record takes %.0f bytes, and is estimated at %d", name, used/records, estimate/records)
+		}
+		runtime.KeepAlive(r)
+	}
+}
+
+func transitionOf(n int, cause Cause) *Transition {
+	return &Transition{ID: idOf(n), Version: idOf(n), Address: "127.0.0.1", To: ConditionHealthy, Cause: &cause}
 }
 
 func TestFloodOfIncidentsKeepsTheHistoryOfOthers(t *testing.T) {
@@ -235,25 +319,25 @@ func TestFloodOfIncidentsKeepsTheHistoryOfOthers(t *testing.T) {
 	for n := range 10 {
 		r.incident("orders", start.Add(time.Duration(n)))
 	}
-	want := len(r.of("orders").Transitions)
+	want := len(r.of("orders").Records)
 	for n := range 3000 {
 		r.incident(fmt.Sprint("forged-", n%50), start.Add(time.Duration(n)*time.Minute))
 	}
 
-	if got := len(r.of("orders").Transitions); got != want {
+	if got := len(r.of("orders").Records); got != want {
 		t.Errorf("orders has %d transitions, want all %d", got, want)
 	}
-	if got := r.index.totals[kindIncident].bytes; got > memlimit.Incidents.Bytes(0) {
+	if got := r.index.totals[budgetIncidents].bytes; got > memlimit.Incidents.Bytes(0) {
 		t.Errorf("the incidents have %d bytes, which is above their limit", got)
 	}
 	forged := r.of("forged-7")
-	if oldest := forged.Transitions[len(forged.Transitions)-1]; forged.CompleteSince.UnixNano() != oldest.Time {
+	if oldest := forged.Records[len(forged.Records)-1].Head(); forged.CompleteSince.UnixNano() != oldest.Time {
 		t.Errorf("a forged service is complete since %s, want its oldest record", forged.CompleteSince)
 	}
 	r.wantConsistent(t, r.history.Len())
 
 	r.incident("forged-0", start.Add(protectedAge+time.Second))
-	if got := len(r.of("orders").Transitions); got >= want {
+	if got := len(r.of("orders").Records); got >= want {
 		t.Error("old incidents of orders have not made room")
 	}
 }

@@ -11,15 +11,18 @@ package memlimit
 // Records is the size limit for one kind of record.
 type Records int
 
-// The size limits. The first six are for the replicated state.
+// The size limits. All up to Maintenances are for the replicated state.
 const (
-	Transitions  Records = iota // changes of the condition in the history
-	Updates                     // other changes of instances in the history
-	Rollouts                    // in the history
-	Incidents                   // in the history
-	Idempotency                 // results of writes with an idempotency key
-	Maintenances                // of deregistered instances
-	ChangeLogs                  // earlier versions of instances, for watches
+	Transitions    Records = iota // changes of conditions and policies in the history
+	Updates                       // other changes of instances in the history
+	FailedStarts                  // of processes that were never registered, in the history
+	Rollouts                      // in the history
+	Incidents                     // in the history
+	Failovers                     // in the history
+	ClusterChanges                // in the history
+	Idempotency                   // results of writes with an idempotency key
+	Maintenances                  // of deregistered instances
+	ChangeLogs                    // earlier versions of instances, for watches
 	CallReports
 	ListenerReports
 )
@@ -32,8 +35,11 @@ func (r Records) Bytes(instances int) int {
 	limit := [...]struct{ base, perInstance int }{
 		Transitions:     {5 << 20, 512},
 		Updates:         {1 << 20, 128},
-		Rollouts:        {2 << 20, 0},
-		Incidents:       {2 << 20, 0},
+		FailedStarts:    {256 << 10, 0},
+		Rollouts:        {1792 << 10, 0},
+		Incidents:       {1536 << 10, 0},
+		Failovers:       {384 << 10, 0},
+		ClusterChanges:  {128 << 10, 0},
 		Idempotency:     {12 << 20, 256}, // enough for 5,000 writes per second during the SDK's timeout of 10 s
 		Maintenances:    {2 << 20, 0},
 		ChangeLogs:      {4 << 20, 1024},

@@ -38,7 +38,7 @@ type page[T any] struct {
 
 type slot[T any] struct {
 	number uint64
-	item   *T
+	item   T
 }
 
 // Len returns the number of items.
@@ -56,8 +56,8 @@ func (r Ring[T]) First() uint64 {
 }
 
 // Since returns the items with the given number or a higher one, in ascending order.
-func (r Ring[T]) Since(number uint64) iter.Seq2[uint64, *T] {
-	return func(yield func(uint64, *T) bool) {
+func (r Ring[T]) Since(number uint64) iter.Seq2[uint64, T] {
+	return func(yield func(uint64, T) bool) {
 		k, n := r.find(number)
 		for ; k < len(r.pages); k++ {
 			for _, s := range r.slots(k)[n:] {
@@ -71,8 +71,8 @@ func (r Ring[T]) Since(number uint64) iter.Seq2[uint64, *T] {
 }
 
 // Backward returns all items in descending order.
-func (r Ring[T]) Backward() iter.Seq2[uint64, *T] {
-	return func(yield func(uint64, *T) bool) {
+func (r Ring[T]) Backward() iter.Seq2[uint64, T] {
+	return func(yield func(uint64, T) bool) {
 		for k := len(r.pages) - 1; k >= 0; k-- {
 			for _, s := range slices.Backward(r.slots(k)) {
 				if !yield(s.number, s.item) {
@@ -83,14 +83,14 @@ func (r Ring[T]) Backward() iter.Seq2[uint64, *T] {
 	}
 }
 
-// At returns the item with the given number, or nil.
-func (r Ring[T]) At(number uint64) *T {
+// At returns the item with the given number, or the zero value.
+func (r Ring[T]) At(number uint64) (item T) {
 	if k, n := r.find(number); k < len(r.pages) {
 		if slots := r.slots(k); n < len(slots) && slots[n].number == number {
 			return slots[n].item
 		}
 	}
-	return nil
+	return item
 }
 
 // slots returns the slots of page k that belong to this ring.
@@ -119,16 +119,16 @@ func (r Ring[T]) find(number uint64) (k, n int) {
 	return k, n
 }
 
-// Newest returns the last item, or nil if it was removed.
-func (r Ring[T]) Newest() *T {
+// Newest returns the last item, or the zero value if it was removed.
+func (r Ring[T]) Newest() (item T) {
 	if len(r.pages) == 0 || r.tail == 0 {
-		return nil
+		return item
 	}
 	return r.pages[len(r.pages)-1].slots[r.tail-1].item
 }
 
 // Add adds an item with the next number.
-func (r Ring[T]) Add(item *T) Ring[T] {
+func (r Ring[T]) Add(item T) Ring[T] {
 	last := len(r.pages) - 1
 	switch {
 	case last < 0 || r.tail == pageSize:
@@ -208,7 +208,7 @@ func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 }
 
 // Pages returns a segment for each page. The keys are the numbers of the items.
-func (r Ring[T]) Pages(encode func([]byte, *T) []byte) iter.Seq[Segment] {
+func (r Ring[T]) Pages(encode func([]byte, T) []byte) iter.Seq[Segment] {
 	return func(yield func(Segment) bool) {
 		var key, value []byte
 		for k := range r.pages {

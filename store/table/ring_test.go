@@ -12,15 +12,15 @@ import (
 func TestRingIsPersistentList(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		type version struct {
-			ring  Ring[int]
-			items []slot[int]
+			ring  Ring[*int]
+			items []slot[*int]
 		}
 		versions := []version{{}}
 		for range rapid.IntRange(1, 8).Draw(t, "versions") {
 			v := versions[max(0, len(versions)-1-rapid.IntRange(0, 3).Draw(t, "back"))]
 			v.items = slices.Clone(v.items)
 			for range rapid.IntRange(0, 500).Draw(t, "added") {
-				v.items = append(v.items, slot[int]{v.ring.Next(), new(int)})
+				v.items = append(v.items, slot[*int]{v.ring.Next(), new(int)})
 				v.ring = v.ring.Add(v.items[len(v.items)-1].item)
 			}
 			removed := rapid.IntRange(0, len(v.items)).Draw(t, "removed")
@@ -35,17 +35,17 @@ func TestRingIsPersistentList(t *testing.T) {
 			}
 			versions = append(versions, v)
 		}
-		seen := map[any][]slot[int]{}
+		seen := map[any][]slot[*int]{}
 		for _, v := range versions {
 			requireItems(t, v.ring, v.items)
-			var all []slot[int]
+			var all []slot[*int]
 			for version, slots := range pagesOf(v.ring) {
 				if other, ok := seen[version]; ok && !slices.Equal(slots, other) {
 					t.Fatalf("a page has %v, want %v like another one with its version", slots, other)
 				}
 				seen[version], all = slots, append(all, slots...)
 			}
-			slices.SortFunc(all, func(a, b slot[int]) int { return int(a.number) - int(b.number) })
+			slices.SortFunc(all, func(a, b slot[*int]) int { return int(a.number) - int(b.number) })
 			if !slices.Equal(all, v.items) {
 				t.Fatalf("the pages have %v, want %v", all, v.items)
 			}
@@ -53,11 +53,11 @@ func TestRingIsPersistentList(t *testing.T) {
 	})
 }
 
-func requireItems(t *rapid.T, r Ring[int], want []slot[int]) {
+func requireItems(t *rapid.T, r Ring[*int], want []slot[*int]) {
 	t.Helper()
-	var got []slot[int]
+	var got []slot[*int]
 	for number, item := range r.Since(0) {
-		got = append(got, slot[int]{number, item})
+		got = append(got, slot[*int]{number, item})
 		if r.At(number) != item {
 			t.Fatalf("item %d was not found", number)
 		}
@@ -65,7 +65,7 @@ func requireItems(t *rapid.T, r Ring[int], want []slot[int]) {
 	backward := slices.Clone(got)
 	for number, item := range r.Backward() {
 		last := len(backward) - 1
-		if last < 0 || backward[last] != (slot[int]{number, item}) {
+		if last < 0 || backward[last] != (slot[*int]{number, item}) {
 			t.Fatalf("Backward returns item %d after %d others", number, len(got)-len(backward))
 		}
 		backward = backward[:last]
@@ -86,13 +86,13 @@ func requireItems(t *rapid.T, r Ring[int], want []slot[int]) {
 }
 
 // pagesOf returns the records of each page, by its version.
-func pagesOf(r Ring[int]) map[any][]slot[int] {
-	pages := map[any][]slot[int]{}
+func pagesOf(r Ring[*int]) map[any][]slot[*int] {
+	pages := map[any][]slot[*int]{}
 	var item *int
 	for segment := range r.Pages(func(b []byte, i *int) []byte { item = i; return b }) {
-		var slots []slot[int]
+		var slots []slot[*int]
 		for key := range segment.Records {
-			slots = append(slots, slot[int]{binary.BigEndian.Uint64(key), item})
+			slots = append(slots, slot[*int]{binary.BigEndian.Uint64(key), item})
 		}
 		pages[segment.Version] = slots
 	}
@@ -101,7 +101,7 @@ func pagesOf(r Ring[int]) map[any][]slot[int] {
 
 // One instance that changes all the time leaves large gaps between the items of other instances.
 func TestSparseRingUsesFewPages(t *testing.T) {
-	var r Ring[int]
+	var r Ring[*int]
 	for number := range uint64(100_000) {
 		r = r.Add(new(int))
 		if old := number - 300; number >= 300 && old%1000 != 0 {
@@ -114,7 +114,7 @@ func TestSparseRingUsesFewPages(t *testing.T) {
 }
 
 func TestUnchangedPagesKeepTheirVersion(t *testing.T) {
-	var r Ring[int]
+	var r Ring[*int]
 	for range 100 * pageSize {
 		r = r.Add(new(int))
 	}

@@ -55,7 +55,7 @@ func TestFailoverShowsItsSiteAndItsBeginning(t *testing.T) {
 	b.open(node)
 	b.await("h1", `^web is served from another site\.`)
 	b.await(".remote .why", "^"+servedFrom)
-	b.await(".event.k-failover", "web failed over, and is still served from west")
+	b.await(".event.k-failover", "web failed over, and is served from west")
 	b.inspect("failover")
 	b.show("services/web")
 	b.await(".lead", "^It has been "+servedFrom)

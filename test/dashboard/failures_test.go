@@ -86,3 +86,33 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	b.await("h1", `^search is down\. Calls to payments fail\. An instance of ledger is failing\.$`)
 	b.inspect("state-all-failures")
 }
+
+// After a release, the successes of the old version can be from before a shared database has failed.
+func TestVersionIsBlamedOnlyIfAnotherWorksMeanwhile(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	node := startNode(t)
+	for service, successesMeanwhile := range map[string]uint64{"payments": 0, "orders": 5000} {
+		all := instances(service, 3)
+		calls := api.CallReport{
+			From: "web", To: service, Period: registry.Duration(3 * time.Minute), Count: 10_000, Failed: 5000,
+			Tries: []api.TryReport{
+				{Version: "2.8.0", Result: api.ResultSuccess, Count: 5000},
+				{Version: "2.9.0", Result: api.ResultServerError, Count: 5000},
+			},
+		}
+		for _, i := range all[1:] {
+			i.Metadata["version"] = "2.9.0"
+			calls.Instances = append(calls.Instances, api.InstanceFailures{
+				ID: i.ID, FailedTries: 2500, Cause: "status 500", Failing: true,
+				SuccessesElsewhere: successesMeanwhile, SuccessesAtOtherVersions: successesMeanwhile,
+			})
+		}
+		register(t, node, all...)
+		reportCalls(t, node, calls)
+	}
+	b.open(node + "/ui/#/services/orders")
+	b.await("h1", `^orders version 2\.9\.0 failing$`)
+	b.show("services/payments")
+	b.await("h1", "^payments 50% of calls fail$")
+}

@@ -83,10 +83,11 @@ func (p *inventedPast) serveHistory(w http.ResponseWriter, r *http.Request) {
 func inventEvent(ago time.Duration, kind api.HistoryKind, service, rest string) api.HistoryEvent {
 	begin := time.Now().Add(-ago)
 	transition := api.Transition{
-		Service: service, ID: "p2", Index: uint64(begin.Unix()), Time: begin, From: "healthy", To: "absent",
+		Kind: api.TransitionInstance, Service: service, Index: uint64(begin.Unix()), Time: begin,
+		Instance: &api.InstanceChange{ID: "p2", From: "healthy", To: "absent"},
 	}
 	return api.HistoryEvent{
-		Kind: kind, Service: service, Text: service + rest, Time: begin, End: begin,
+		Kind: kind, Service: service, Message: service + rest, Time: begin, End: begin,
 		Transitions: []api.Transition{transition},
 	}
 }
@@ -199,8 +200,9 @@ func TestSentenceOpensAndStaysOpen(t *testing.T) {
 	payments := instances("payments", 3)
 	register(t, node, payments[:2]...)
 	b.open(node)
+	b.await(".event.k-cluster", `^\d\d:\d\d Muster .*started on n1$`)
 	b.await(".event.k-change", `^\d\d:\d\d payments 2\.8\.0 started on 2 machines$`)
-	b.focus(".feed summary")
+	b.focus(".k-change summary")
 	b.press(kb.Enter)
 	b.await(".feed [open]", `By 127\.0\.0\.1, Go-http-client\S+ Instances p1 at 127\.1\.0\.40`)
 

@@ -148,7 +148,7 @@ func TestNightIsToldAfterARestart(t *testing.T) {
 		`payments 2\.4 began its rollout`,
 		`payments 2\.4 started on 3 machines`,
 		`payments 2\.4 rolled back: .* failed`,
-		`Muster started on n1, n2 and n3`,
+		`Muster [^\n]*started on n\d after a crash`,
 	}
 	slices.Reverse(story)
 	latestFirst := "(?s)" + strings.Join(story, ".*")
@@ -172,7 +172,7 @@ func TestNightIsToldAfterARestart(t *testing.T) {
 func (n *night) wantFailedCalls(service string, seen int64) {
 	var history api.TransitionList
 	n.must(json.Unmarshal([]byte(n.await("", "why", service, "-o", "json")), &history))
-	recorded := int64(history.Transitions[0].Cause.Incident.FailedCalls)
+	recorded := int64(history.Transitions[0].Incident.FailedCalls)
 	n.t.Logf("%d calls to %s have failed, and the incident has %d", seen, service, recorded)
 	if recorded > seen || recorded < seen*95/100 {
 		n.t.Error("want the same number, except for the report that may be lost in an election")

@@ -73,8 +73,10 @@ func (r *release) reportSecond(p registry.Policy) {
 	add(r.version, api.ResultSuccess, canary-failed)
 	add(r.version, api.ResultServerError, failed)
 	for n, id := range r.ids[:min(int(failed), len(r.ids))] {
-		report.Instances = append(report.Instances,
-			api.InstanceFailures{ID: id, FailedTries: failed / 2, Cause: "status 500", Failing: n == 0})
+		report.Instances = append(report.Instances, api.InstanceFailures{
+			ID: id, FailedTries: failed / 2, Cause: "status 500", Failing: n == 0,
+			SuccessesElsewhere: 100 - canary, SuccessesAtOtherVersions: 100 - canary,
+		})
 	}
 	reportCalls(r.t, r.node, report)
 }
@@ -90,6 +92,7 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	good := release{t: t, node: node, old: "2.8.0", version: "2.9.0", ids: []string{"p3", "p4"}}
 	good.start()
 	b.await(".rollout", `^Rolling out 2\.9\.0 Waiting for a healthy instance`)
+	b.await(".rollout .count", `^Started at \S+ by 127\.0\.0\.1\.`)
 	b.inspect("rollout-waiting")
 	good.startInstances()
 	good.callUntil(25)

@@ -52,7 +52,7 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	b.openEvent("t1 stopped")
 	b.await(".feed [open]", `By 127\.0\.0\.1`)
 	register(t, node, instances(name, 1)...)
-	send(t, http.MethodDelete, instanceURL(node, name, "t1")+"?exit=status+3", "")
+	send(t, http.MethodDelete, instanceURL(node, name, "t1")+"?exit_status=3", "")
 	b.await(".event.k-crash", "t1 crashed with status 3")
 
 	// A service whose last lease has expired disappears from the registry. The page must not look healthy then.

@@ -155,7 +155,7 @@ func (team *team) readHistory() {
 		"release shop 4 began its rollout ... [by token ci]",
 		"rollback shop 4 rolled back: ... calls failed (100%)",
 		"shop 4: app1-4 restarted",
-		"nodes Muster started on " + team.killed + " after a crash",
+		"cluster Muster ... started on " + team.killed + " after a crash",
 		"release shop 5 ... promoted",
 	} {
 		if !hasLine(history, event) {

@@ -71,8 +71,8 @@ func checkFailingInstances(t testing.TB) time.Duration {
 	}
 	waitForHealthy([]int{0, 1, 2}, ids[4:]...)
 	history := mustCall(t, c.URL(0), apiclient.GetHistory("checked", "i0", apiclient.Query{})).Body.Transitions
-	if cause := history[0].Cause; cause.Rule != "check_failed" || cause.Evidence == "" || len(cause.SeenBy) < 2 {
-		t.Errorf("i0 is unhealthy because of %+v, want check_failed with evidence of two nodes", cause)
+	if last := history[0].Instance; last.Rule != "check_failed" || last.Output == "" || len(last.SeenBy) < 2 {
+		t.Errorf("i0 is unhealthy because of %+v, want check_failed with an output, seen by two nodes", last)
 	}
 
 	// A node must not check the registry itself.

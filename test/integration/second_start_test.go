@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/subprocess"
 	"github.com/musterhq/muster/test/testcluster"
@@ -67,9 +68,14 @@ func TestSecondStartLeavesTheInstanceInDiscovery(t *testing.T) {
 			}
 			return nil
 		})
-		history := string(get(t, node+"/v1/transitions").Body)
-		if strings.Count(history, `"to":`) != strings.Count(history, `"to":"healthy"`) {
-			t.Fatalf("the instance has left discovery: %s", history)
+		var history api.TransitionList
+		if err := get(t, node+api.PathTransitions).Decode(&history); err != nil {
+			t.Fatal(err)
+		}
+		for _, record := range history.Transitions {
+			if record.Kind == api.TransitionInstance && record.Instance.To != "healthy" {
+				t.Fatalf("the instance has left discovery: %+v", *record.Instance)
+			}
 		}
 	}
 

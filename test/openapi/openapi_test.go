@@ -28,6 +28,7 @@ func TestRealResponsesMatchTheDocument(t *testing.T) {
 	c := connectThroughPrefix(t, cluster.URL(leader))
 	c.tryRegistrations()
 	c.tryUpdates()
+	c.tryExits()
 	c.tryBatches()
 	c.tryPolicies()
 	c.tryReads()
@@ -147,6 +148,22 @@ func (c client) tryUpdates() {
 	c.call(200, "PUT "+instances+"/gone/maintenance", `{"enabled": false}`)
 }
 
+func (c client) tryExits() {
+	for _, exit := range []string{"exit_status=3", "exit_status=3", "exit_signal=SIGKILL"} {
+		c.call(201, "PUT "+instances+"/crashing", minimal)
+		c.call(200, "DELETE "+instances+"/crashing?"+exit, "")
+	}
+	c.call(400, "DELETE "+p1+"?exit_status=256", "")
+	c.call(400, "DELETE "+p1+"?exit_signal=9", "")
+
+	const line = "POST /v1/services/payments/failed-starts"
+	c.call(200, line, `{"id": "p9", "address": "127.0.0.2", "version": "2.4", "exit": {"status": 3}}`,
+		"Idempotency-Key", "failed-start")
+	c.call(200, line, `{"id": "p1", "address": "127.0.0.2", "exit": {"signal": "SIGSEGV"}}`)
+	c.call(400, line, `{"id": "p9", "address": "127.0.0.2", "exit": {"signal": "segv"}}`)
+	c.call(400, line, `{"address": "127.0.0.2", "exit": {"status": 3}}`)
+}
+
 func (c client) tryBatches() {
 	c.call(201, "PUT "+instances+"/p2", minimal)
 	c.call(200, "POST /v1/batch?again=false", `{"operations": [
@@ -241,6 +258,7 @@ func (c client) tryErrorsOfAllOperations() {
 func (c client) tryCluster(next, removed string) {
 	backup := c.call(200, "GET /v1/cluster/snapshot", "").body
 	c.call(200, "PUT /v1/cluster/snapshot?tokens=keep", backup, "Content-Type", "application/octet-stream")
+	c.call(200, "GET /v1/transitions", "")
 	for _, path := range []string{"/v1/cluster/self", "/v1/cluster/self/diagnosis"} {
 		c.call(200, "GET "+path+"?node="+next, "")
 		c.call(404, "GET "+path+"?node=unknown", "")

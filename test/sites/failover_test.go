@@ -84,7 +84,7 @@ func TestLastInstanceIsLostAndReturns(t *testing.T) {
 			l.wantOutageBelow(test.maxOutage, "the failover", "east", "west")
 			east.wantDNS(service, remote.machine.Address)
 			wantText(t, east.muster("services"), "SERVED FROM", "west since")
-			wantText(t, east.muster("why", service), "payments failed over, and is still served from west")
+			wantText(t, east.muster("why", service), "payments failed over, and is served from west")
 
 			bringBack()
 			t.Logf("the copies were gone after %s", east.awaitCopies(test.maxOutage, service))

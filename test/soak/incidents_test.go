@@ -81,26 +81,30 @@ func (s *system) checkIncidents(outages []outage) {
 
 	unexplained := map[*api.Incident]api.Transition{}
 	for _, t := range history.Transitions {
-		if t.Cause.Incident != nil {
-			unexplained[t.Cause.Incident] = t
+		if t.Kind == api.TransitionIncident {
+			unexplained[t.Incident] = t
 		}
 	}
 	for _, o := range outages {
 		s.t.Logf("%s outage of %s: %s", o.begin.Format(time.StampMilli), o.length, o.name)
-		byRule := map[string]int{}
+		begun, ended := 0, 0
 		for incident, t := range unexplained {
 			if t.Service == "stock" && o.explains(incident) {
-				s.t.Logf("    %s: %s", t.Cause.Rule, t.Cause.Evidence)
-				byRule[t.Cause.Rule]++
+				s.t.Logf("    %s", t.Message)
+				if incident.Ended {
+					ended++
+				} else {
+					begun++
+				}
 				delete(unexplained, incident)
 			}
 		}
-		if byRule["incident"] != o.incidents || byRule["incident_ended"] != o.incidents {
-			s.t.Errorf("the outage has the records %v, want %d beginnings and ends", byRule, o.incidents)
+		if begun != o.incidents || ended != o.incidents {
+			s.t.Errorf("the outage has %d beginnings and %d ends of incidents, want %d", begun, ended, o.incidents)
 		}
 	}
 	for incident, t := range unexplained {
-		s.t.Errorf("%s has an incident in a calm time, since %s: %s", t.Service, incident.Begin, t.Cause.Evidence)
+		s.t.Errorf("%s has an incident in a calm time, since %s: %s", t.Service, incident.Begin, t.Message)
 	}
 }
 

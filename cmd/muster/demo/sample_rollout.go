@@ -67,7 +67,7 @@ func (s *Samples) AwaitVerdict(ctx context.Context, r api.Rollout, progress func
 	}
 	if r.State != registry.RolloutPromoted {
 		// The reason gets its own line, because the verdict is wider than most terminals.
-		return fmt.Errorf("%s %s was %s:\n  %s", r.Service, r.Version, r.State.Words(), r.Reason)
+		return fmt.Errorf("%s %s was %s:\n  %s", r.Service, r.Version, r.State.Words(), r.Message)
 	}
 	progress(release.Verdict(r))
 	return nil

@@ -21,7 +21,8 @@ func Why(p *cli.Program) *cobra.Command {
 failovers, crashes, releases, starts and stops, and changes of policies. The times are local, and say when Muster
 noticed it. Calls that fail for less than 30 seconds are not recorded.
 
-With -o json or -o yaml, it lists the single transitions behind these events, with all ids and addresses.
+With -o json or -o yaml, it lists the single transitions behind these events. Each has typed fields
+for scripts, and a message whose wording may change.
 
 --since and --until take a duration before now (2h), a time of day (02:50), a date and time ("2026-12-21 02:50"), or
 a time with a zone (2026-12-21T02:50:00Z).`,
@@ -92,8 +93,8 @@ func showEvents(events []api.HistoryEvent) string {
 		if e.Kind == api.KindChange {
 			kind = "" // So the other kinds stand out.
 		}
-		text := e.Text
-		if e.By != "" && e.Kind != api.KindRollback { // The reason of an abort names its client.
+		text := e.Message
+		if e.By != "" {
 			text += " [by " + e.By + "]"
 		}
 		hasDuration := e.Kind == api.KindIncident || e.Kind == api.KindFailover

@@ -248,10 +248,10 @@ func TestServicesCAs(t *testing.T) {
 func TestLastDayIsNamedWithoutAWarning(t *testing.T) {
 	s := healthySurvey()
 	s.lastDay.Summary = "1 incident and 9 crashes"
-	crash := api.HistoryEvent{Kind: api.KindCrash, Text: "web: w1 crashed"}
+	crash := api.HistoryEvent{Kind: api.KindCrash, Message: "web: w1 crashed"}
 	s.lastDay.Events = append(slices.Repeat([]api.HistoryEvent{crash}, maxNamedEvents+1),
-		api.HistoryEvent{Kind: api.KindRelease, Text: "web 2 promoted"},
-		api.HistoryEvent{Kind: api.KindIncident, Text: "web: the calls failed"})
+		api.HistoryEvent{Kind: api.KindRelease, Message: "web 2 promoted"},
+		api.HistoryEvent{Kind: api.KindIncident, Message: "web: the calls failed"})
 
 	report := s.report()
 	if report.Status != OK || report.Count(Note) != maxNamedEvents+2 {

@@ -30,7 +30,7 @@ func (s *survey) checkLastDay() (f findings) {
 			hasMore = true
 			continue
 		}
-		f.add(Note, "", localTime(e.Time)+" "+escape.Line(e.Text), "")
+		f.add(Note, "", localTime(e.Time)+" "+escape.Line(e.Message), "")
 	}
 	if hasMore {
 		f.add(Note, "", "and earlier ones; in all "+s.lastDay.Summary, "")

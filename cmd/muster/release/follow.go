@@ -63,7 +63,7 @@ func verdictBefore(latest, r api.Rollout) (api.Rollout, error) {
 		return r, errors.New(text)
 	}
 	r.State = latest.PreviousState
-	r.Reason = text
+	r.Message = text
 	r.WaitingFor = ""
 	return r, nil
 }

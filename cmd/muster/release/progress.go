@@ -163,7 +163,7 @@ func showDetached(r api.Rollout) string {
 
 // Verdict describes a rollout that has ended, in one sentence.
 func Verdict(r api.Rollout) string {
-	return fmt.Sprintf("%s %s was %s: %s", r.Service, r.Version, r.State.Words(), r.Reason)
+	return fmt.Sprintf("%s %s was %s: %s", r.Service, r.Version, r.State.Words(), r.Message)
 }
 
 // showVerdict gives the reason for a failure its own line.
@@ -171,8 +171,7 @@ func showVerdict(r api.Rollout) string {
 	if r.State == registry.RolloutPromoted {
 		return paragraph(Verdict(r))
 	}
-	verdict := strings.TrimSuffix(Verdict(r), r.Reason)
-	return paragraph(verdict) + "  " + paragraph(r.Reason)
+	return paragraph(fmt.Sprintf("%s %s was %s:", r.Service, r.Version, r.State.Words())) + "  " + paragraph(r.Message)
 }
 
 func showWayBack(r api.Rollout) string {

@@ -23,11 +23,6 @@ const isStarting = instance => !instance.reported && instance.checks?.some(c => 
 /** Reports whether too many calls fail. The node decides that, by the rule that it also has for incidents. */
 export const isFailing = calls => Boolean(calls.failing);
 
-const SERVICE_RULES = ['policy', 'rollout', 'incident', 'incident_ended'];
-
-/** Reports whether a transition concerns an instance, and not a whole service. */
-export const hasInstance = transition => !SERVICE_RULES.includes(transition.cause.rule);
-
 export const ids = instances => instances.map(instance => instance.id);
 
 /** Returns since when an instance has its condition. A warning does not change the status, so its check has the time. */
@@ -85,21 +80,37 @@ const summarize = memoize(service => {
 });
 
 const MAX_NAMED_INSTANCES = 5; // as callreport.MaxInstances
-const MIN_FAILED_TRIES = 3; // of a failing version
 
-// Returns the tries of a version that fails at most of its instances, while another version works. Reports name only the few
-// instances that fail most, and those of a large version can't all be among them.
+// As in api/call_outliers.go, which explains them.
+const MIN_OUTLIER_SHARE = 0.9;
+const MIN_EXPECTED_FAILURES = 3;
+
+function triesAtInstances(results) {
+  const tries = Object.entries(results).filter(([result]) => result !== 'no_instance');
+  const total = entries => entries.reduce((sum, [, n]) => sum + n, 0);
+  return {all: total(tries), failed: total(tries.filter(([result]) => result in FAILED_RESULTS))};
+}
+
+// Returns the tries of the version that has nearly all failures, if another version worked at the same time. The successes in
+// calls.versions do not show that, because they can be from before the failures began. See OutlierVersion in api/call_outliers.go.
+function outlierVersionOf({results, versions, instances}) {
+  const {all, failed} = triesAtInstances(results);
+  const hasEvidence = ({successes_at_other_versions: successes = 0}) => successes * failed / all >= MIN_EXPECTED_FAILURES;
+  if (!instances.some(hasEvidence) || versions.every(isFailing)) return undefined;
+  return versions.find(tries => isFailing(tries) && triesAtInstances(tries.results).failed >= MIN_OUTLIER_SHARE * failed);
+}
+
+// Returns the tries of an outlier version that fails at most of its instances. Reports name only the few instances that fail most,
+// and those of a large version can't all be among them.
 function failingVersionOf(calls, service) {
-  if (calls.versions.every(isFailing)) return undefined;
+  const tries = outlierVersionOf(calls);
+  if (!tries?.version) return undefined;
+  const instances = [...service.instances.values()].filter(instance => instance.metadata?.version === tries.version);
+  const hasOwnShare = Object.hasOwn(state.policies.get(service.name)?.split ?? {}, tries.version);
+  if (instances.length === 1 && !hasOwnShare) return undefined; // The name of the instance says more.
   const named = new Set(ids(calls.instances));
-  return calls.versions.find(tries => {
-    if (!tries.version || !isFailing(tries) || tries.failed * tries.tries < MIN_FAILED_TRIES) return false;
-    const instances = [...service.instances.values()].filter(instance => instance.metadata?.version === tries.version);
-    const hasOwnShare = Object.hasOwn(state.policies.get(service.name)?.split ?? {}, tries.version);
-    if (instances.length === 1 && !hasOwnShare) return false; // The name of the instance says more.
-    const failed = instances.filter(instance => named.has(instance.id)).length;
-    return failed > instances.length / 2 || failed >= MAX_NAMED_INSTANCES;
-  });
+  const failed = instances.filter(instance => named.has(instance.id)).length;
+  return failed > instances.length / 2 || failed >= MAX_NAMED_INSTANCES ? tries : undefined;
 }
 
 // Adds the reported failures to a service. Without failures it stays the same object, so its summary is not computed again.

@@ -1,7 +1,7 @@
 // One event of the history: its symbol, its sentence, and what opens on a click.
 
 import {definitions, serviceLink, time} from './components.js';
-import {hasAddress, hasInstance} from './diagnosis.js';
+import {hasAddress} from './diagnosis.js';
 import {h, redraw} from './dom.js';
 import {compareNames, count, dayOf, distinct, exactTimeOfDay, timeOfDay} from './format.js';
 
@@ -13,15 +13,17 @@ const SYMBOLS = {
   unhealthy: 'M-3,-4 l6,8 m0,-8 l-6,8',
   release: 'M0,-5 l5,9 h-10 z',
   rollback: 'M0,5 l5,-9 h-10 z',
-  nodes: 'M-3,0 a3,3 0 0 0 6,0 a3,3 0 0 0 -6,0',
+  cluster: 'M-3,0 a3,3 0 0 0 6,0 a3,3 0 0 0 -6,0',
   change: 'M-2,0 a2,2 0 0 0 4,0 a2,2 0 0 0 -4,0',
 };
+
+const DEFAULT_OPERATOR = 'operator'; // the name in a certificate unless somebody chose another
 
 export const symbolOf = kind => h('path', {class: 'symbol k-' + kind, d: SYMBOLS[kind] ?? SYMBOLS.change});
 
 /** An item of the list. The set `opened` has the keys of the open events. The page of a service needs no link to itself. */
 export function eventItem(event, opened, withLink) {
-  const {key, kind, service, text} = event;
+  const {key, kind, service, message} = event;
   function onclick(click) {
     if (click.target.closest('a')) return;
     click.preventDefault();
@@ -29,7 +31,7 @@ export function eventItem(event, opened, withLink) {
     else opened.add(key);
     redraw();
   }
-  const words = withLink && service ? [serviceLink(service), text.slice(service.length)] : text;
+  const words = withLink && service ? [serviceLink(service), message.slice(service.length)] : message;
   return h('li', {key, class: 'event k-' + kind},
     h('details', {open: opened.has(key)},
       h('summary', {'data-event': key, onclick},
@@ -40,18 +42,31 @@ export function eventItem(event, opened, withLink) {
 }
 
 function particulars(event) {
-  const causes = event.transitions.map(transition => transition.cause);
-  const instances = event.transitions.filter(hasInstance).map(transition => instanceLine(transition, event));
-  const blamed = causes.flatMap(cause => cause.incident?.instances ?? []);
-  const furtherEvidence = causes.map(cause => cause.evidence).filter(evidence => !event.text.includes(evidence));
+  const {transitions} = event;
+  const instances = transitions.filter(t => t.instance).map(t => instanceLine(t, event));
+  const blamed = transitions.flatMap(t => t.incident?.instances ?? []);
+  const recorded = worthShowing(transitions).map(t => h('p', {}, time(Date.parse(t.time), exactTimeOfDay), ' ', t.message));
   return definitions(null, [
     ['When', when(event)],
-    [event.kind === 'crash' ? 'Reporter' : 'By', lines(causes.map(cause => cause.by && origin(cause.by)))],
-    ['Instances', lines([...instances, ...blamed].sort(compareNames))],
-    ['Recorded', lines(furtherEvidence)],
-    ['Seen by', distinct(causes.flatMap(cause => cause.seen_by ?? [])).sort(compareNames).join(', ')],
+    [event.kind === 'crash' ? 'Reporter' : 'By', lines(transitions.map(t => t.by && origin(t.by)))],
+    [transitions.every(isFailedStart) ? 'Processes' : 'Instances', lines([...instances, ...blamed].sort(compareNames))],
+    ['Recorded', recorded.length > 0 && recorded],
+    ['Seen by', distinct(transitions.flatMap(t => t.instance?.seen_by ?? [])).sort(compareNames).join(', ')],
     ['Not shown', event.more_transitions && count(event.more_transitions, 'more change')],
   ]);
+}
+
+const isFailedStart = ({instance}) => instance?.rule === 'start_failed';
+
+// Returns the transitions whose messages say more than that of their event. If all are alike, the event has summed them up, but
+// without the TTL that has run out, or the output of a check that has passed.
+function worthShowing(transitions) {
+  const step = ({instance, rollout, incident}) =>
+    [instance?.rule, instance?.to, instance?.output, instance?.exit?.count, rollout?.share, incident?.begin].join();
+  if (distinct(transitions.map(step)).length > 1) return transitions;
+  const [{instance}] = transitions;
+  const hasDetails = instance?.rule === 'lease_expired' || (instance?.to === 'healthy' && instance.output);
+  return hasDetails ? transitions.slice(0, 1) : [];
 }
 
 function lines(texts) {
@@ -67,13 +82,20 @@ function when({time, end, ongoing}) {
   return first === last ? first : `${first} to ${last}`;
 }
 
-function origin({identity, address, user_agent: userAgent}) {
-  const name = identity === 'operator operator' ? 'operator' : identity; // The certificate has the default name.
+function clientName({token, token_id: tokenID, operator}) {
+  if (tokenID) return `token ${token} (${tokenID})`;
+  if (operator === DEFAULT_OPERATOR) return 'operator';
+  return operator && `operator ${operator}`;
+}
+
+function origin(client) {
+  const {address, user_agent: userAgent} = client;
+  const name = clientName(client);
   const who = name ? `${name} from ${address}` : address;
   return userAgent ? `${who}, ${userAgent.replace(/^Mozilla.*/, 'a browser')}` : who;
 }
 
-function instanceLine({service, id, address}, event) {
+function instanceLine({service, instance: {id, address}}, event) {
   const name = event.service ? id : `${service} ${id}`;
   const place = address && !hasAddress(id, address) ? ` at ${address}` : '';
   return name + place;

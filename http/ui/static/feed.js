@@ -9,7 +9,7 @@ import {PERIODS, doubtAbout, pollEvents} from './history.js';
 import {timeline} from './timeline.js';
 
 // The latest events of each kind have their own places in the list, so a busy morning can't hide last night's incident.
-const PLACES = {incident: 6, failover: 3, rollback: 3, crash: 3, unhealthy: 2, release: 2, nodes: 1, change: 3};
+const PLACES = {incident: 6, failover: 3, rollback: 3, crash: 3, unhealthy: 2, release: 2, cluster: 1, change: 3};
 const MIN_LENGTH = 10; // of the list; the latest events take the places that remain
 const MORE_EVENTS = 30; // for each click
 

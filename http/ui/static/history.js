@@ -59,11 +59,18 @@ function parseResponse(response, period) {
   return {...response, events: response.events.map(parseEvent), completeSince: isCutOff ? completeSince : null};
 }
 
-// The text and the end of an event change while it grows. Its first transition stays.
-function parseEvent(event) {
-  const [first] = event.transitions;
-  const key = first ? [first.index, first.service, first.id, first.cause.rule, first.cause.evidence] : [event.kind, event.time];
-  return {...event, key: key.join(' '), time: Date.parse(event.time), end: Date.parse(event.end)};
+const parseEvent = event => ({...event, key: keyOf(event).join(' '), time: Date.parse(event.time), end: Date.parse(event.end)});
+
+// The message and the end of an event change while it grows. Its first transition stays, except in a crash loop: there each exit
+// replaces the record of the previous one, and only the beginning stays.
+function keyOf({time, transitions: [first]}) {
+  const {kind, service, index, by, instance, rollout, incident, cluster} = first;
+  if (instance?.exit) {
+    const {version, rule, exit} = instance;
+    return [time, service, version, rule, exit.status, exit.signal, by?.token ?? by?.operator];
+  }
+  // One log entry can have several records.
+  return [index, kind, service, instance?.id, instance?.rule, instance?.to, rollout?.stage, incident?.begin, cluster?.node];
 }
 
 /** Says why the result of pollEvents may lack something that happened. It is empty if there is no such doubt. */

@@ -5,7 +5,7 @@ import {
   age, button, columnHead, command, groupRow, href, legend, mark, message, rowLink, searchField, searchText, searchWords,
   serviceLink, strip, tagList,
 } from './components.js';
-import {earliest, hasInstance, isFailing, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
+import {earliest, isFailing, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {feed, sinceYesterday} from './feed.js';
 import {HOUR, MINUTE, clock, compareNames, count, distinct, duration, list, number} from './format.js';
@@ -37,8 +37,7 @@ const worstFirst = (a, b) => byGroup(a, b) || byFailedCalls(a, b) || b.failing.l
 const callersByService = memoize(calls => Map.groupBy(calls, call => call.to));
 const callerCount = summary => callersByService(calls()).get(summary.name)?.length ?? 0;
 
-const latestByService = memoize(transitions =>
-  new Map(transitions.filter(hasInstance).reverse().map(t => [t.service, t])));
+const latestByService = memoize(transitions => new Map(transitions.toReversed().map(t => [t.service, t])));
 const latestTransitions = () => latestByService(historyOfAll().transitions);
 const changedAt = summary => Math.max(summary.changed, latestTransitions().get(summary.name)?.time ?? 0);
 
@@ -72,7 +71,8 @@ function plotsOf(all) {
 export function overview(view) {
   const all = [...summarizeAll(), ...missingServices().map(summaryOf)].sort(byName);
   const history = historyOfAll();
-  if (!all.length && !history.transitions.length) return may('write', 'hello') ? firstSteps() : nothingToSee();
+  const isUnused = !all.length && !history.transitions.length && !history.hasFailedStarts;
+  if (isUnused) return may('write', 'hello') ? firstSteps() : nothingToSee();
 
   const groups = Object.fromEntries(Object.keys(GROUPS).map(group => [group, all.filter(s => s.group === group)]));
   const failedMachines = outages(all, 'address');
@@ -111,10 +111,7 @@ const matches = (summary, words) => words.every(word =>
 
 // The last transitions of services that lost all instances to expired leases. The registry no longer lists them.
 const expiredServices = () => [...latestTransitions().values()]
-  .filter(t => t.cause.rule === 'lease_reaped' && now() - t.time < HOUR && !state.services.has(t.service));
-
-// The registry also uses the rule lease_reaped if it removes an instance because of a check.
-const removedByCheck = ({evidence}) => /the check has been unhealthy/.test(evidence);
+  .filter(t => t.rule === 'lease_reaped' && now() - t.time < HOUR && !state.services.has(t.service));
 
 // The names of services that are not registered but should be: their leases have expired, or calls to them fail.
 const missingServices = () => distinct([...expiredServices(), ...calledServices().filter(isFailing)].map(s => s.service))
@@ -167,7 +164,8 @@ function whereToLook(view, all, {down, failing, partly}, failedMachines) {
 
   const [expired] = expiredServices();
   if (expired) {
-    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}${removedByCheck(expired.cause) ? ': a check had failed for too long' : ': no heartbeat'}.`];
+    const cause = expired.check ? 'a check had failed for too long' : 'no heartbeat';
+    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}: ${cause}.`];
   }
   const [worst] = [...down, ...failing, ...partly].sort(worstFirst);
   if (worst?.failingCalls || worst?.failingVersion || worst?.failing.length) return ['Look at ', serviceLink(worst.name), ` first: ${problemsOf(worst)}.`];

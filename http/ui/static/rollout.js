@@ -4,6 +4,7 @@ import {now} from './api.js';
 import {columnHead} from './components.js';
 import {h} from './dom.js';
 import {DAY, SECOND, compareNames, distinct, exactClock, figure, list, number, parseDuration, percent, sentence} from './format.js';
+import {PERIODS, pollEvents} from './history.js';
 import {restOf, splitOf, versionName} from './policy.js';
 import {poll, state} from './state.js';
 
@@ -51,7 +52,7 @@ function title(rollout) {
 }
 
 function status(details) {
-  if (!isActive(details)) return sentence(details.reason);
+  if (!isActive(details)) return sentence(details.message);
   const {step, plan, since, waiting_for: waitingFor} = details;
   return [
     step > 0 && `Step ${step} of ${plan.length} began at ${exactClock(Date.parse(since))}. `,
@@ -59,10 +60,17 @@ function status(details) {
   ];
 }
 
+// Returns who has started a rollout, if the events of the last day have that.
+function starterOf({service, id}) {
+  const isStart = ({index, rollout}) => index === id && rollout?.stage === 'started';
+  return pollEvents(PERIODS.day, service).data?.events.find(event => event.transitions.some(isStart))?.by;
+}
+
 function origin(details) {
+  const starter = starterOf(details);
   const canGoBack = details.state === 'promoted' ? Boolean(details.replaced) : isActive(details) || details.share > 0;
   return [
-    `Started at ${exactClock(Date.parse(details.started_at))} by ${details.started_by}.`,
+    `Started at ${exactClock(Date.parse(details.started_at))}${starter ? ' by ' + starter : ''}.`,
     canGoBack && [' To go back: ', h('code', {}, `muster rollout ${details.service} --abort`)],
   ];
 }

@@ -102,7 +102,7 @@ function explanation(summary) {
     const callers = list(callersOf(name)).join('');
     sentences.push(`Bring an instance back, or start another. Until then every call${callers && ' from ' + callers} fails.`);
   }
-  const lastChange = historyOf(name).transitions.find(t => !t.cause.incident); // The history includes removed instances.
+  const [lastChange] = historyOf(name).transitions; // The history includes removed instances.
   const latest = Math.max(changed, lastChange?.time ?? 0);
   return sentences.join(' ') || `The last change was at ${exactClock(latest)}.`;
 }
@@ -307,10 +307,19 @@ function axisLabels({begin, end, span, step, ticks, x}) {
 // Returns the known periods of an instance as [from, until, condition], the oldest first.
 function periods(instance, history, end) {
   const transitions = byInstance(history.transitions).get(instance.id) ?? [];
-  const past = transitions.map((t, n) => [transitions[n + 1]?.time ?? history.completeSince, t.time, t.from]);
+  const past = transitions.map((t, n) => periodsBefore(t, transitions[n + 1], history));
   const byChecks = {...instance, failsWith: null}; // Reports do not say since when an instance fails.
   const since = conditionSince(byChecks);
-  return [...past.reverse(), [instance.since, since, 'healthy'], [since, end, conditionOf(byChecks)]];
+  return [...past.reverse().flat(), [instance.since, since, 'healthy'], [since, end, conditionOf(byChecks)]];
+}
+
+// The record of a crash loop has replaced those of its earlier exits and restarts. The page has them only if it was open then.
+function periodsBefore({time, from, exit}, previous, {completeSince}) {
+  const since = previous?.time ?? completeSince;
+  const loopBegin = exit?.count > 1 && Date.parse(exit.first);
+  if (!loopBegin || previous?.time >= loopBegin) return [[since, time, from]];
+  const hasFailed = exit.status > 0 || exit.signal;
+  return [[since, loopBegin, previous?.to ?? 'absent'], [loopBegin, time, hasFailed ? 'crash-loop' : 'unknown']];
 }
 
 function timeline({begin, end, step, ticks, x}, instance, history) {

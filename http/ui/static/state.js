@@ -156,9 +156,11 @@ function addPoints({step, services}) {
 
 /** The latest transitions of one service, or of all if the service is ''. It is loaded once, and the watch adds to it. */
 class History {
-  transitions = []; // newest first, with times in milliseconds
+  transitions = []; // of registered instances, newest first; see parseRecord
+  hasFailedStarts = false; // of processes that were never registered
   completeSince = Infinity; // older transitions may be missing
   changedAt = performance.now(); // when the watch last brought transitions, or may have missed some
+  #records = []; // of all kinds
   #index = 0; // of the state that was loaded
   #request = {due: 0};
 
@@ -173,7 +175,7 @@ class History {
     refresh(this.#request, `transitions?limit=${MAX_TRANSITIONS}&min_index=${state.index}${filter}`, Infinity, response => {
       this.#index = response.index;
       this.completeSince = Date.parse(response.complete_since) || 0;
-      this.#set([...this.transitions.filter(t => t.index > response.index), ...response.transitions.map(parseTime)]);
+      this.#set([...this.#records.filter(t => t.index > response.index), ...response.transitions.map(parseRecord)]);
     });
     return this;
   }
@@ -187,16 +189,22 @@ class History {
     const own = transitions.filter(t => !this.service || t.service === this.service);
     if (own.length) this.changedAt = performance.now();
     const added = own.filter(t => t.index > this.#index);
-    if (added.length) this.#set([...added.map(parseTime), ...this.transitions]);
+    if (added.length) this.#set([...added.map(parseRecord), ...this.#records]);
   }
 
-  #set(transitions) {
-    this.transitions = transitions.slice(0, MAX_TRANSITIONS);
-    if (transitions.length >= MAX_TRANSITIONS) this.completeSince = this.transitions.at(-1).time;
+  #set(records) {
+    this.#records = records.slice(0, MAX_TRANSITIONS);
+    if (records.length >= MAX_TRANSITIONS) this.completeSince = this.#records.at(-1).time;
+    this.transitions = this.#records.filter(t => t.kind === 'instance' && !wasNeverRegistered(t));
+    this.hasFailedStarts = this.#records.some(wasNeverRegistered);
   }
 }
 
-const parseTime = transition => ({...transition, time: Date.parse(transition.time)});
+// Returns the fields of the instance at the top level, and the time in milliseconds.
+const parseRecord = ({kind, service, index, time, instance}) => ({...instance, kind, service, index, time: Date.parse(time)});
+
+// Such a record says nothing about the instance with its id. That does not exist, or belongs to another process.
+const wasNeverRegistered = ({rule, from, to}) => rule === 'start_failed' && from === to;
 
 const histories = {all: new History(''), one: null};
 

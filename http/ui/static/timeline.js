@@ -54,7 +54,7 @@ function eventMark(event, x, show) {
   const end = event.ongoing ? now() : event.end;
   const width = isSpan ? Math.max(x(end) - x(event.time), MIN_SPAN_WIDTH) : 0;
   return h('svg', {key: event.key, class: 'event-mark', x: x(event.time), onclick: () => show(event)},
-    h('title', {}, `${dayAndClock(event.time)}: ${event.text}`),
+    h('title', {}, `${dayAndClock(event.time)}: ${event.message}`),
     h('rect', {class: 'target', x: -TARGET_MARGIN, y: -ROW_HEIGHT / 2, width: width + 2 * TARGET_MARGIN, height: ROW_HEIGHT}),
     isSpan ? h('rect', {class: 'symbol k-' + event.kind, y: -5, width, height: 10}) : symbolOf(event.kind));
 }

@@ -27,16 +27,17 @@ func TestExplainReplacedRegistration(t *testing.T) {
 		cause := Explain(operation.Change{Old: &before, New: &after, Op: operation.Register{}})
 		return cause.Changes
 	}
+	version := FieldChange{Field: FieldMetadata, Key: "version", Old: "2.3.1", New: strings.Repeat("é", 24)}
 	want := []FieldChange{
-		{Field: "address", Old: "10.0.0.7", New: "10.0.0.8"},
-		{Field: "port", Old: "8080", New: "8081"},
-		{Field: "zone", New: "a"},
-		{Field: "weight", Old: "100", New: "50"},
-		{Field: "tags", Old: "v2", New: "v3,canary"},
-		{Field: "lease.ttl", Old: "0s", New: "15s"},
-		{Field: "checks"},
-		{Field: "metadata.version", Old: "2.3.1", New: strings.Repeat("é", 24)},
-		{Field: "…"}, // metadata.old
+		version,
+		{Field: FieldAddress, Old: "10.0.0.7", New: "10.0.0.8"},
+		{Field: FieldPort, Old: 8080, New: 8081},
+		{Field: FieldZone, New: "a"},
+		{Field: FieldWeight, Old: 100, New: 50},
+		{Field: FieldTTL, New: registry.Duration(15e9)},
+		{Field: FieldChecks},
+		{Field: FieldTags, Key: "canary", New: true},
+		{Field: FieldMore, New: 3}, // two more tags, and the metadata "old"
 	}
 	if diff := cmp.Diff(want, explain(old, next)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
@@ -46,7 +47,7 @@ func TestExplainReplacedRegistration(t *testing.T) {
 	}
 	next = old
 	next.Metadata = map[string]string{"version": strings.Repeat("é", 100), "old": ""}
-	want = []FieldChange{{Field: "metadata.version", Old: "2.3.1", New: strings.Repeat("é", 24)}}
+	want = []FieldChange{version}
 	if diff := cmp.Diff(want, explain(old, next)); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)
 	}

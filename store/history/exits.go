@@ -1,0 +1,136 @@
+package history
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/codec"
+)
+
+// maxCrashLoopGap is the longest time between two exits of a crash loop. It is above the longest
+// backoff of Kubernetes, which is five minutes.
+const maxCrashLoopGap = 6 * time.Minute
+
+// Exit says how the process of an instance has ended without being told to stop.
+//
+// A crash loop has a single record, so that it can't push other records out of the history: an exit
+// replaces the record of the previous one, and of the restart in between, if the process has ended in
+// the same way within six minutes.
+type Exit struct {
+	registry.Exit
+	Count int   // of the exits that the record stands for; at least 1
+	First int64 // the time of the first one, in nanoseconds since 1970
+}
+
+func newExit(how registry.Exit) *Exit {
+	how.Signal = strings.Clone(how.Signal)
+	return &Exit{Exit: how, Count: 1}
+}
+
+func (e *Exit) fields(c *codec.Coder) {
+	codec.Number(c, 1, "status", &e.Status)
+	codec.String(c, 2, "signal", &e.Signal)
+	codec.Number(c, 3, "count", &e.Count)
+	codec.Number(c, 4, "first", &e.First)
+}
+
+// FailedStart describes a process that has exited before it could be registered.
+type FailedStart struct {
+	Service, ID      string // under which it would have been registered
+	Version, Address string
+	Exit             registry.Exit
+}
+
+// RecordFailedStart adds the exit of a process that was never registered to the newest history.
+// current is the instance that another process has registered with the same ID, or nil.
+func (x *Index) RecordFailedStart(history History, o Origin, start FailedStart, current *registry.Instance) History {
+	t := &Transition{
+		Header:  o.header(start.Service),
+		ID:      start.ID,
+		Version: start.Version,
+		Address: start.Address,
+		From:    ConditionOf(current),
+		To:      ConditionOf(current),
+		Cause:   &Cause{Rule: RuleStartFailed, Exit: newExit(start.Exit)},
+	}
+	t.copyStrings()
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.addExit(history, t, o.Instances)
+}
+
+// addExit adds a transition whose cause has an exit, and is not shared yet.
+func (x *Index) addExit(history History, t *Transition, instances int) History {
+	// The last run of the process consists of the records from its registration on.
+	numbers := x.lists.get(listOf(t))
+	start := startOfLastRun(history, numbers)
+	if t.From != t.To && neverWasHealthy(history, numbers[start:]) {
+		t.Cause.Rule = RuleStartFailed
+	}
+	x.counts[t.To][t.Cause.Rule].Add(1)
+
+	t.Cause.Exit.First = t.Time
+	var replaced []uint64
+	if start > 0 {
+		if previous := transitionAt(history, numbers[start-1]); t.repeats(previous) {
+			t.Cause.Exit.Count += previous.Cause.Exit.Count
+			t.Cause.Exit.First = min(previous.Cause.Exit.First, t.Time)
+			replaced = slices.Clone(numbers[start-1:])
+		}
+	}
+
+	history = x.addWithinLimits(history, t, instances)
+	for _, number := range replaced {
+		if history.At(number) != nil { // A limit may just have removed it.
+			history = x.remove(history, number)
+		}
+	}
+	return history
+}
+
+// startOfLastRun returns the position from which the transitions of an instance consist of its latest
+// registration and changes of its health. It returns the length of the list if anything else has
+// happened since the registration, such as a maintenance.
+func startOfLastRun(history History, numbers []uint64) int {
+	for n, number := range slices.Backward(numbers) {
+		t := transitionAt(history, number)
+		switch t.Cause.Rule {
+		case RuleRegistered:
+			if t.From == ConditionAbsent || t.Cause.NewProcess {
+				return n
+			}
+			return len(numbers)
+		case RuleReported, RuleCheckPassed, RuleCheckFailed, RuleCheckTimeout, RuleCheckNotRun:
+		default:
+			return len(numbers)
+		}
+	}
+	return len(numbers)
+}
+
+// neverWasHealthy reports whether the transitions of a run show that. Maintenance hides the health.
+func neverWasHealthy(history History, run []uint64) bool {
+	mayHaveBeenHealthy := func(number uint64) bool {
+		to := transitionAt(history, number).To
+		return to == ConditionHealthy || to == ConditionMaintenance
+	}
+	return len(run) > 0 && !slices.ContainsFunc(run, mayHaveBeenHealthy)
+}
+
+// repeats reports whether an exit continues the crash loop of an earlier transition.
+func (t *Transition) repeats(previous *Transition) bool {
+	return previous.Cause.Rule == t.Cause.Rule &&
+		previous.Cause.Exit.Exit == t.Cause.Exit.Exit &&
+		previous.Version == t.Version &&
+		time.Duration(t.Time-previous.Time).Abs() <= maxCrashLoopGap
+}
+
+// Began returns when the first exit of a crash loop was recorded, or else the time of the transition.
+func (t *Transition) Began() int64 {
+	if exit := t.Cause.Exit; exit != nil {
+		return exit.First
+	}
+	return t.Time
+}

@@ -1,0 +1,294 @@
+package history
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/store/codec"
+)
+
+// Transition is the record of an instance. From and To are equal if only its registration or the
+// reason of its maintenance has changed, if the lease of an unhealthy instance has expired, or if a
+// process with its ID has exited without ever being registered.
+type Transition struct {
+	Header
+	ID       string
+	Version  string // shortened
+	Address  string
+	From, To Condition
+	Cause    *Cause // never nil; transitions may share it
+}
+
+// Condition summarizes an instance in its history. The numbers are part of the replicated state.
+type Condition uint8
+
+// The conditions.
+const (
+	ConditionAbsent Condition = iota // not registered
+	ConditionHealthy
+	ConditionUnhealthy
+	ConditionUnknown
+	ConditionMaintenance // with any status
+
+	NumConditions // one more than the highest condition
+)
+
+// ConditionOf returns the condition of an instance, which may be nil.
+func ConditionOf(i *registry.Instance) Condition {
+	switch {
+	case i == nil:
+		return ConditionAbsent
+	case i.Maintenance.Enabled:
+		return ConditionMaintenance
+	case i.Status == registry.Healthy:
+		return ConditionHealthy
+	case i.Status == registry.Unhealthy:
+		return ConditionUnhealthy
+	default:
+		return ConditionUnknown
+	}
+}
+
+// String returns the code of the condition in the API and in metrics.
+func (c Condition) String() string {
+	return [NumConditions]string{"absent", "healthy", "unhealthy", "unknown", "maintenance"}[c]
+}
+
+// Rule is the reason code of a [Transition]. The numbers are part of the replicated state.
+type Rule uint8
+
+// The rules.
+const (
+	RuleRegistered Rule = iota + 1
+	RuleDeregistered
+	RuleReported
+	RuleMaintenance
+	RuleLeaseExpired
+	RuleLeaseRevived
+	RuleLeaseReaped // the instance was deregistered because its lease expired or a check failed long ago
+	RuleCheckPassed
+	RuleCheckFailed  // the instance responded that it is unhealthy, or refused the connection
+	RuleCheckTimeout // the instance did not respond
+	RuleCheckNotRun  // the check could not run, for example because its address is forbidden
+	RuleRestored     // an operator replaced the whole state with a snapshot
+	RuleHost         // a check of the instance's host has changed
+	RuleExited       // the process has ended without being told to stop, and was deregistered
+	RuleStartFailed  // the process has ended before it was healthy, and may never have been registered
+
+	NumRules // one more than the highest rule
+)
+
+// String returns the code of the rule in the API and in metrics.
+func (r Rule) String() string {
+	return [NumRules]string{
+		RuleRegistered:   "registered",
+		RuleDeregistered: "deregistered",
+		RuleReported:     "reported",
+		RuleMaintenance:  "maintenance",
+		RuleLeaseExpired: "lease_expired",
+		RuleLeaseRevived: "lease_revived",
+		RuleLeaseReaped:  "lease_reaped",
+		RuleCheckPassed:  "check_passed",
+		RuleCheckFailed:  "check_failed",
+		RuleCheckTimeout: "check_silent",
+		RuleCheckNotRun:  "check_not_run",
+		RuleRestored:     "restored",
+		RuleHost:         "host",
+		RuleExited:       "exited",
+		RuleStartFailed:  "start_failed",
+	}[r]
+}
+
+// MaxTextBytes limits [Cause.Text].
+const MaxTextBytes = 256
+
+// Cause has the rule of a [Transition], and the facts that belong to it.
+type Cause struct {
+	Rule Rule
+
+	// NewProcess means that another process has registered the instance, although the previous one had
+	// not deregistered it.
+	NewProcess bool
+
+	// NewVersion marks the registration that brings a release: the history has instances of the
+	// service, but none with this version and no rollout of it.
+	NewVersion bool
+
+	Check string // the name of the check; empty for the instance as a whole
+	Text  string // the output of the check or report, or the reason of the maintenance; shortened
+	Host  string // whose maintenance has begun, changed or ended; empty for the instance's own
+	operation.Cause
+
+	Changes []FieldChange // how the registration differs from the one that it replaced
+	Exit    *Exit         // only with [RuleExited] and [RuleStartFailed]
+}
+
+// plainCauses has the causes that consist of a rule. Most registrations and deregistrations have
+// one, so they need no memory of their own.
+var plainCauses = func() (causes [NumRules]Cause) {
+	for rule := range NumRules {
+		causes[rule].Rule = rule
+	}
+	return causes
+}()
+
+// shared returns a pointer to an equal cause, which must not be changed.
+func (c Cause) shared() *Cause {
+	if plain := &plainCauses[c.Rule]; c.equal(plain) {
+		return plain
+	}
+	return new(c) // A pointer to the parameter would always allocate memory.
+}
+
+func (c *Cause) equal(other *Cause) bool {
+	return c.Rule == other.Rule &&
+		c.NewProcess == other.NewProcess &&
+		c.NewVersion == other.NewVersion &&
+		c.Check == other.Check &&
+		c.Text == other.Text &&
+		c.Host == other.Host &&
+		c.Period == other.Period &&
+		c.Since == other.Since &&
+		slices.Equal(c.SeenBy, other.SeenBy) &&
+		slices.Equal(c.Changes, other.Changes) &&
+		pointToEqual(c.Exit, other.Exit)
+}
+
+// IsLostHeartbeat reports whether the lease of the instance has expired, and not that of a check.
+func (c *Cause) IsLostHeartbeat() bool { return c.Rule == RuleLeaseExpired && c.Check == "" }
+
+// Explain returns the cause of a change, except for what only the history can tell. The result is a
+// part of the replicated state, so it must be the same on all nodes.
+func Explain(change operation.Change) (cause Cause) {
+	switch op := change.Op.(type) {
+	case nil:
+		cause = Cause{Rule: RuleRestored, Changes: changedFields(change.Old, change.New)}
+	case operation.Register:
+		cause = Cause{Rule: RuleRegistered, Changes: changedFields(change.Old, change.New)}
+		cause.NewProcess = change.Old != nil && change.New.Supersedes(change.Old.RegistrationID)
+	case operation.Deregister:
+		cause = Cause{Rule: RuleDeregistered}
+		if op.Exit != nil {
+			cause = Cause{Rule: RuleExited, Exit: newExit(*op.Exit)}
+		}
+	case operation.ReportHealth:
+		cause = Cause{Rule: RuleReported, Check: op.Check, Text: op.Report.Output}
+	case operation.SetMaintenance:
+		cause = Cause{Rule: RuleMaintenance, Text: op.Maintenance.Reason}
+	case operation.ExpireLease:
+		cause = Cause{Rule: RuleLeaseExpired, Check: op.Check, Cause: op.Cause}
+	case operation.ReviveLease:
+		cause = Cause{Rule: RuleLeaseRevived, Cause: op.Cause}
+	case operation.DeregisterExpired:
+		cause = Cause{Rule: RuleLeaseReaped, Check: op.Check, Cause: op.Cause}
+	case operation.FollowHost, operation.FollowHostMaintenance:
+		cause = Cause{Rule: RuleHost, Check: change.New.FailingHostCheck}
+		if m := change.New.Maintenance; m != change.Old.Maintenance {
+			cause = Cause{Rule: RuleMaintenance, Text: m.Reason, Host: cmp.Or(m.Host, change.Old.Maintenance.Host)}
+		}
+	case operation.UpdateCheck:
+		cause = Cause{Rule: ruleOfCheck(op), Check: op.Check, Text: op.Report.Output, Cause: op.Cause}
+	}
+
+	// The strings are copied, because a substring would keep the whole operation in memory.
+	cause.Check = strings.Clone(cause.Check)
+	cause.Text = truncate(cause.Text, MaxTextBytes)
+	cause.Host = strings.Clone(cause.Host)
+	cause.SeenBy = slices.Clone(cause.SeenBy)
+	for n, node := range cause.SeenBy {
+		cause.SeenBy[n] = strings.Clone(node)
+	}
+	return cause
+}
+
+func ruleOfCheck(op operation.UpdateCheck) Rule {
+	switch {
+	case op.Report.Status == registry.Unknown:
+		return RuleCheckNotRun
+	case op.Report.Status != registry.Unhealthy:
+		return RuleCheckPassed
+	case op.Reason == registry.ReasonTimeout:
+		return RuleCheckTimeout
+	default:
+		return RuleCheckFailed
+	}
+}
+
+// truncate shortens a string without cutting a character into pieces. It returns a copy, because a
+// substring could keep a whole registration in memory.
+func truncate(text string, maxBytes int) string {
+	if len(text) > maxBytes {
+		text = strings.ToValidUTF8(text[:maxBytes], "")
+	}
+	return strings.Clone(text)
+}
+
+// copyStrings copies the strings with one allocation, because a substring would keep the whole
+// registration in memory.
+func (t *Transition) copyStrings() {
+	if len(t.Version) > MaxVersionBytes {
+		t.Version = truncate(t.Version, MaxVersionBytes)
+	}
+	copied := t.Service + t.ID + t.Version + t.Address
+	for _, field := range [...]*string{&t.Service, &t.ID, &t.Version, &t.Address} {
+		length := len(*field)
+		*field = copied[:length]
+		copied = copied[length:]
+	}
+}
+
+func (t *Transition) budget() budget {
+	switch {
+	case t.From != t.To, t.Cause.NewProcess, t.Cause.NewVersion, t.Cause.IsLostHeartbeat():
+		return budgetConditions
+	case t.Cause.Rule == RuleStartFailed:
+		return budgetFailedStarts
+	default:
+		return budgetUpdates
+	}
+}
+
+func (t *Transition) size() int {
+	size := transitionBytes + len(t.ID) + len(t.Version) + len(t.Address)
+	c := t.Cause
+	if c.equal(&plainCauses[c.Rule]) {
+		return size
+	}
+	size += causeBytes + len(c.Check) + len(c.Text) + len(c.Host) + sizeOfStrings(c.SeenBy) + sizeOfChanges(c.Changes)
+	if c.Exit != nil {
+		size += exitBytes + len(c.Exit.Signal)
+	}
+	return size
+}
+
+func (t *Transition) isComplete() bool {
+	if t.ID == "" || t.Cause == nil || t.Cause.Rule == 0 {
+		return false
+	}
+	needsExit := t.Cause.Rule == RuleExited || t.Cause.Rule == RuleStartFailed
+	return needsExit == (t.Cause.Exit != nil)
+}
+
+func (t *Transition) fields(c *codec.Coder) {
+	codec.String(c, 1, "id", &t.ID)
+	codec.String(c, 2, "version", &t.Version)
+	codec.String(c, 3, "address", &t.Address)
+	codec.Enum(c, 4, "from", &t.From, NumConditions)
+	codec.Enum(c, 5, "to", &t.To, NumConditions)
+	codec.Optional(c, 6, "cause", &t.Cause, func(cause *Cause) { cause.fields(c) })
+}
+
+func (c *Cause) fields(coder *codec.Coder) {
+	codec.Enum(coder, 1, "rule", &c.Rule, NumRules)
+	codec.Bool(coder, 2, "new_process", &c.NewProcess)
+	codec.Bool(coder, 3, "new_version", &c.NewVersion)
+	codec.String(coder, 4, "check", &c.Check)
+	codec.String(coder, 5, "text", &c.Text)
+	codec.String(coder, 6, "host", &c.Host)
+	codec.Cause(coder, 7, "observation", &c.Cause)
+	changeFields(coder, 8, &c.Changes)
+	codec.Optional(coder, 9, "exit", &c.Exit, func(e *Exit) { e.fields(coder) })
+}
