@@ -98,9 +98,12 @@ type InstanceFailures struct {
 	// are not Failing.
 	Failing bool `json:"failing"`
 
-	// SuccessesElsewhere counts the successful tries of the same callers at instances that worked,
-	// in the periods in which this instance had failed tries. It tells a broken instance from an
-	// outage of all instances. Successes from before the failures began do not count.
+	// Successes counts the successful tries at this instance, in the periods in which it had failed
+	// tries. Those from before the failures began do not count.
+	Successes uint64 `json:"successes,omitempty"`
+
+	// SuccessesElsewhere is like Successes for the tries of the same callers at instances that worked.
+	// It tells a broken instance from an outage of all instances.
 	SuccessesElsewhere uint64 `json:"successes_elsewhere,omitempty"`
 
 	// SuccessesAtOtherVersions is the part of SuccessesElsewhere at instances of other versions.

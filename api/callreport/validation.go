@@ -74,6 +74,8 @@ func validateInstance(i api.InstanceFailures) *registry.InvalidError {
 		return invalid("cause", "must have 1 to %d bytes, not %d", MaxText, len(i.Cause))
 	case i.FailedTries > maxCount:
 		return invalid("failed_tries", "must be at most %d, not %d", maxCount, i.FailedTries)
+	case i.Successes > maxCount:
+		return invalid("successes", "must be at most %d, not %d", maxCount, i.Successes)
 	case i.SuccessesElsewhere > maxCount:
 		return invalid("successes_elsewhere", "must be at most %d, not %d", maxCount, i.SuccessesElsewhere)
 	case i.SuccessesAtOtherVersions > i.SuccessesElsewhere:

@@ -345,6 +345,9 @@ func (s *serviceCounts) takeInstances() (named []api.InstanceFailures) {
 				Cause:       shorten(i.cause),
 				Failing:     i.failing(),
 			}
+			if i.failed > 0 {
+				failures.Successes = i.successes
+			}
 			if i.failed > 0 && !i.works() {
 				failures.SuccessesElsewhere = successes
 				failures.SuccessesAtOtherVersions = successes - byVersion[i.instance.Version()]

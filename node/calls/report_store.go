@@ -34,7 +34,7 @@ type kind uint8
 const (
 	kindCalls    kind = iota // the calls of one caller
 	kindTries                // the tries of all callers with one result at one version
-	kindInstance             // the failed tries of all callers at one instance; Count has the successes elsewhere
+	kindInstance             // the failed tries of all callers at one instance; Count has the successes
 	numKinds
 )
 
@@ -67,7 +67,8 @@ type sum struct {
 	Retries   float64   `json:"retries"`
 	Latencies histogram `json:"latencies"`
 
-	// Only sums of kindInstance have this field. It is a part of Count.
+	// Only sums of kindInstance have these fields; see [api.InstanceFailures].
+	Elsewhere       float64 `json:"elsewhere,omitempty"`
 	AtOtherVersions float64 `json:"at_other_versions,omitempty"`
 }
 
@@ -76,6 +77,7 @@ func (s *sum) add(other *sum, share float64) {
 	s.Count += other.Count * share
 	s.Failed += other.Failed * share
 	s.Retries += other.Retries * share
+	s.Elsewhere += other.Elsewhere * share
 	s.AtOtherVersions += other.AtOtherVersions * share
 	s.Latencies.add(&other.Latencies, share)
 }
@@ -236,7 +238,8 @@ func (s *store) addReport(client string, report api.CallReport) {
 	for _, i := range report.Instances {
 		r := add(key{Kind: kindInstance, Name: i.ID}, sum{
 			Failed:          float64(i.FailedTries),
-			Count:           float64(i.SuccessesElsewhere),
+			Count:           float64(i.Successes),
+			Elsewhere:       float64(i.SuccessesElsewhere),
 			AtOtherVersions: float64(i.SuccessesAtOtherVersions),
 		})
 		if i.FailedTries > 0 || r.cause == "" {

@@ -196,7 +196,8 @@ func summarizeInstances(totals []*total, discoverable Discoverable) []api.Instan
 			FailedTries:              whole(t.Failed),
 			Cause:                    t.Cause,
 			Failing:                  failing,
-			SuccessesElsewhere:       whole(t.Count),
+			Successes:                whole(t.Count),
+			SuccessesElsewhere:       whole(t.Elsewhere),
 			SuccessesAtOtherVersions: whole(t.AtOtherVersions),
 		}
 		if i.Failing || i.FailedTries > 0 {

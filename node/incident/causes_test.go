@@ -117,3 +117,21 @@ func TestIncidentBlamesOnlyIfAnotherInstanceWorks(t *testing.T) {
 		})
 	}
 }
+
+// Once the balancer has ejected an instance, most reports have no failure.
+func TestInstanceIsBlamedAlthoughFewCallsFail(t *testing.T) {
+	calls := api.ServiceCalls{
+		Results:   map[api.Result]uint64{api.ResultSuccess: 709, api.ResultServerError: 11},
+		Instances: []api.InstanceFailures{{ID: "p1", FailedTries: 11, SuccessesElsewhere: 150}},
+	}
+	if got := calls.OutlierInstances(); len(got) != 1 {
+		t.Errorf("got the outliers %v, want p1", got)
+	}
+
+	// The same failures are no evidence if the instance has had nearly all of the traffic.
+	calls.Instances[0].Successes = 700
+	calls.Instances[0].SuccessesElsewhere = 9
+	if got := calls.OutlierInstances(); got != nil {
+		t.Errorf("got the outliers %v, want none", got)
+	}
+}

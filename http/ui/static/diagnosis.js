@@ -85,19 +85,19 @@ const MAX_NAMED_INSTANCES = 5; // as callreport.MaxInstances
 const MIN_OUTLIER_SHARE = 0.9;
 const MIN_EXPECTED_FAILURES = 3;
 
-function triesAtInstances(results) {
-  const tries = Object.entries(results).filter(([result]) => result !== 'no_instance');
-  const total = entries => entries.reduce((sum, [, n]) => sum + n, 0);
-  return {all: total(tries), failed: total(tries.filter(([result]) => result in FAILED_RESULTS))};
-}
+const total = numbers => numbers.reduce((sum, n = 0) => sum + n, 0);
+const failedAtInstances = results => total(Object.keys(FAILED_RESULTS).filter(name => name !== 'no_instance').map(name => results[name]));
 
 // Returns the tries of the version that has nearly all failures, if another version worked at the same time. The successes in
 // calls.versions do not show that, because they can be from before the failures began. See OutlierVersion in api/call_outliers.go.
 function outlierVersionOf({results, versions, instances}) {
-  const {all, failed} = triesAtInstances(results);
-  const hasEvidence = ({successes_at_other_versions: successes = 0}) => successes * failed / all >= MIN_EXPECTED_FAILURES;
-  if (!instances.some(hasEvidence) || versions.every(isFailing)) return undefined;
-  return versions.find(tries => isFailing(tries) && triesAtInstances(tries.results).failed >= MIN_OUTLIER_SHARE * failed);
+  const beside = instances.filter(instance => instance.successes_at_other_versions);
+  const failed = total(beside.map(instance => instance.failed_tries));
+  const elsewhere = Math.max(0, ...beside.map(instance => instance.successes_at_other_versions));
+  const compared = failed + total(beside.map(instance => instance.successes)) + elsewhere;
+  const hasEvidence = elsewhere * failed / compared >= MIN_EXPECTED_FAILURES;
+  if (!hasEvidence || versions.every(isFailing)) return undefined;
+  return versions.find(tries => isFailing(tries) && failedAtInstances(tries.results) >= MIN_OUTLIER_SHARE * failedAtInstances(results));
 }
 
 // Returns the tries of an outlier version that fails at most of its instances. Reports name only the few instances that fail most,
