@@ -100,8 +100,9 @@ type InstanceChange struct {
 // Exit says how a process has ended. A crash loop has one transition, which each exit replaces.
 type Exit struct {
 	registry.Exit
-	Count int       `json:"count"` // of the exits in the loop; at least 1
-	First time.Time `json:"first"` // the time of the first one
+	Failed bool      `json:"failed"` // by a signal, or with a status other than 0
+	Count  int       `json:"count"`  // of the exits in the loop; at least 1
+	First  time.Time `json:"first"`  // the time of the first one
 }
 
 // FieldChange is a difference between two registrations of an instance, or between two policies.

@@ -1850,6 +1850,11 @@ components:
         failing:
           type: boolean
           description: The last two tries of a caller have failed, or its only one. In a response, the instance is also still in discovery.
+        successes:
+          type: integer
+          format: int64
+          minimum: 0
+          description: The successful tries at this instance, in the periods in which it had failed tries.
         successes_elsewhere:
           type: integer
           format: int64
@@ -2379,8 +2384,9 @@ components:
       allOf:
         - $ref: '#/components/schemas/Exit'
         - type: object
-          required: [count, first]
+          required: [failed, count, first]
           properties:
+            failed: {type: boolean, description: 'A signal has terminated the process, or its status is not 0.'}
             count: {type: integer, minimum: 1, description: How many exits the transition stands for.}
             first: {$ref: '#/components/schemas/Time', description: Of the first one. The transition has the time of the last one.}
     FieldChange:

@@ -151,7 +151,7 @@ func TestRolloutCommands(t *testing.T) {
 
 	wantOutput("rollout paymnets 2 --detach", exitOK, "paymnets has no instances")
 	wantOutput("rollout payments 4 --max-wait 1ms", cli.ExitTimeout, "do not fit", "4 was undecided",
-		"no healthy instance with that version")
+		"no healthy instance with the metadata version=4")
 }
 
 // A pipeline stops the instances of a version after the exit status 1.

@@ -48,6 +48,10 @@ func keyOf(t *history.Transition) groupKey {
 		key.client = t.By.Name
 	}
 	if c.Exit != nil {
+		// A server that opens its port before it loads the application is registered in some runs of
+		// a crash loop, and not in others.
+		key.action = exited
+		key.rule = history.RuleExited
 		key.exit = c.Exit.Exit
 	}
 	return key

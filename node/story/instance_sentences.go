@@ -40,6 +40,8 @@ func (g *group) message() string {
 	verb := verbOf(g.first())
 	if g.isRestart() {
 		verb = "restarted"
+	} else if n := slices.IndexFunc(g.main, wasHealthyBeforeExit); n >= 0 {
+		verb = verbOf(g.main[n])
 	}
 
 	var text string
@@ -59,6 +61,8 @@ func (g *group) message() string {
 	}
 	return joined(text, ", and ", g.outcome(len(ids)))
 }
+
+func wasHealthyBeforeExit(t *history.Transition) bool { return t.Cause.Rule == history.RuleExited }
 
 // isRestart reports whether all instances of the group were stopped and are back.
 func (g *group) isRestart() bool { return g.action == stopped && g.returned == len(g.main) }

@@ -302,6 +302,26 @@ func TestVersionThatCrashesAtStartupIsOneEvent(t *testing.T) {
 		})
 }
 
+// Gunicorn opens its port before it imports the application.
+func TestCrashLoopThatIsSometimesRegisteredIsOneEvent(t *testing.T) {
+	s := newScript()
+	for range 10 {
+		s.failStart("2", "p1", 3)
+		s.start("2", "p1")
+		s.change("p1", operation.Deregister{Exit: &registry.Exit{Status: 3}}, nil)
+		s.failStart("2", "p1", 3)
+	}
+	var got []string
+	for _, e := range s.tell(midnight, time.Time{}, 10).Events {
+		if e.Kind == api.KindCrash {
+			got = append(got, e.Message)
+		}
+	}
+	if want := "p 2: p1 crashed with status 3, 30 times in 49 seconds"; !slices.Equal(got, []string{want}) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestPeriodWithinACrashLoopHasIt(t *testing.T) {
 	s := newScript()
 	for range 60 {

@@ -108,7 +108,7 @@ func apiInstanceChange(t *history.Transition) *api.InstanceChange {
 		change.Since = c.Since.String()
 	}
 	if exit := c.Exit; exit != nil {
-		change.Exit = &api.Exit{Exit: exit.Exit, Count: exit.Count, First: utc(exit.First)}
+		change.Exit = &api.Exit{Exit: exit.Exit, Failed: exit.Failed(), Count: exit.Count, First: utc(exit.First)}
 	}
 	return change
 }

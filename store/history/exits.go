@@ -63,7 +63,8 @@ func (x *Index) RecordFailedStart(history History, o Origin, start FailedStart, 
 
 // addExit adds a transition whose cause has an exit, and is not shared yet.
 func (x *Index) addExit(history History, t *Transition, instances int) History {
-	// The last run of the process consists of the records from its registration on.
+	// The last run of the process consists of the records from its registration on. A process that was
+	// never registered has no such run: its list has only the exits of other such processes.
 	numbers := x.lists.get(listOf(t))
 	start := startOfLastRun(history, numbers)
 	if t.From != t.To && neverWasHealthy(history, numbers[start:]) {
@@ -73,12 +74,11 @@ func (x *Index) addExit(history History, t *Transition, instances int) History {
 
 	t.Cause.Exit.First = t.Time
 	var replaced []uint64
-	if start > 0 {
-		if previous := transitionAt(history, numbers[start-1]); t.repeats(previous) {
-			t.Cause.Exit.Count += previous.Cause.Exit.Count
-			t.Cause.Exit.First = min(previous.Cause.Exit.First, t.Time)
-			replaced = slices.Clone(numbers[start-1:])
-		}
+	if start > 0 && x.continuesLoop(history, t, numbers[start-1]) {
+		previous := transitionAt(history, numbers[start-1]).Cause.Exit
+		t.Cause.Exit.Count += previous.Count
+		t.Cause.Exit.First = min(previous.First, t.Time)
+		replaced = slices.Clone(numbers[start-1:])
 	}
 
 	history = x.addWithinLimits(history, t, instances)
@@ -119,12 +119,33 @@ func neverWasHealthy(history History, run []uint64) bool {
 	return len(run) > 0 && !slices.ContainsFunc(run, mayHaveBeenHealthy)
 }
 
-// repeats reports whether an exit continues the crash loop of an earlier transition.
-func (t *Transition) repeats(previous *Transition) bool {
-	return previous.Cause.Rule == t.Cause.Rule &&
-		previous.Cause.Exit.Exit == t.Cause.Exit.Exit &&
-		previous.Version == t.Version &&
-		time.Duration(t.Time-previous.Time).Abs() <= maxCrashLoopGap
+// continuesLoop reports whether an exit continues the crash loop of the transition with a number.
+func (x *Index) continuesLoop(history History, t *Transition, number uint64) bool {
+	previous := transitionAt(history, number)
+	if previous.Cause.Rule != t.Cause.Rule || !t.endsLike(previous) {
+		return false
+	}
+	if t.budget() == budgetConditions {
+		return true
+	}
+
+	// Failed starts have a list of their own, so the instance may have run since the previous one, as
+	// between two attempts at the same deploy. It is the same loop if that run has ended alike.
+	conditions := x.lists.get(instanceOf(t).list(budgetConditions))
+	if len(conditions) == 0 {
+		return true
+	}
+	latest := conditions[len(conditions)-1]
+	return latest < number || t.endsLike(transitionAt(history, latest))
+}
+
+// endsLike reports whether an earlier transition is a recent exit of the same version and with the
+// same status.
+func (t *Transition) endsLike(earlier *Transition) bool {
+	return earlier.Cause.Exit != nil &&
+		earlier.Cause.Exit.Exit == t.Cause.Exit.Exit &&
+		earlier.Version == t.Version &&
+		time.Duration(t.Time-earlier.Time).Abs() <= maxCrashLoopGap
 }
 
 // Began returns when the first exit of a crash loop was recorded, or else the time of the transition.

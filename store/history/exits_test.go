@@ -149,13 +149,26 @@ func TestCrashLoopKeepsWhatAnOperatorDid(t *testing.T) {
 
 func TestFailedStartsKeepTheRecordsOfARunningInstance(t *testing.T) {
 	s := newSupervisor()
-	s.failStart("p1", "1", 1)
 	s.start("1")
 	s.failStart("p1", "1", 1)
-	s.want(t, "1 registered", "1 check_passed", "1 start_failed with 1, 2 times from 1s to 4s")
+	s.failStart("p1", "1", 1)
+	s.want(t, "1 registered", "1 check_passed", "1 start_failed with 1, 2 times from 3s to 4s")
 	if last := s.history.Newest().(*Transition); last.From != ConditionHealthy || last.To != ConditionHealthy {
 		t.Errorf("the instance went from %s to %s, want that it stays healthy", last.From, last.To)
 	}
+}
+
+func TestSecondAttemptAtADeployIsAnotherLoop(t *testing.T) {
+	s := newSupervisor()
+	for range 2 {
+		s.failStart("p1", "2", 1)
+		s.failStart("p1", "2", 1)
+		s.register("1")
+		s.change(operation.Deregister{}, nil)
+	}
+	s.want(t,
+		"2 start_failed with 1, 2 times from 1s to 2s", "1 registered", "1 deregistered",
+		"2 start_failed with 1, 2 times from 5s to 6s", "1 registered", "1 deregistered")
 }
 
 func TestFailedStartsThatFormNoLoopPushNothingElseOut(t *testing.T) {

@@ -161,6 +161,7 @@ func versionOf(r Record) string {
 // number if the budget has none.
 func (x *Index) nextToRemove(history History, b budget, now int64) uint64 {
 	oldest := x.oldest(history, b)
+	x.totals[b].oldest = oldest // Only the writer may move this, because a reader has an older history.
 	if !b.isLimitedByService() || oldest == history.Next() {
 		return oldest
 	}
@@ -206,7 +207,6 @@ func mostRepeated(history History, numbers []uint64) (oldest uint64) {
 func (x *Index) oldest(history History, b budget) uint64 {
 	for number, r := range history.Since(x.totals[b].oldest) {
 		if r.budget() == b {
-			x.totals[b].oldest = number
 			return number
 		}
 	}

@@ -59,7 +59,7 @@ Type=notify, the start is complete when the instance is healthy, or when the por
 
 Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the
 time of --drain to confirm that. For callers that can't, such as Traefik and DNS, add --shutdown-delay. If the process
-ends without such a signal, 'muster why' shows how.
+has a --port and ends without such a signal, 'muster why' shows how.
 
 The command ends as the process did: with the same exit status, or by the same signal. The status is 127 if COMMAND is
 not found, and 126 if it can't be executed. As the first process of a container, the command also reaps orphaned

@@ -318,8 +318,7 @@ function periodsBefore({time, from, exit}, previous, {completeSince}) {
   const since = previous?.time ?? completeSince;
   const loopBegin = exit?.count > 1 && Date.parse(exit.first);
   if (!loopBegin || previous?.time >= loopBegin) return [[since, time, from]];
-  const hasFailed = exit.status > 0 || exit.signal;
-  return [[since, loopBegin, previous?.to ?? 'absent'], [loopBegin, time, hasFailed ? 'crash-loop' : 'unknown']];
+  return [[since, loopBegin, previous?.to ?? 'absent'], [loopBegin, time, exit.failed ? 'crash-loop' : 'unknown']];
 }
 
 function timeline({begin, end, step, ticks, x}, instance, history) {
