@@ -181,6 +181,34 @@ func AwaitWrites(t testing.TB, nodes ...string) {
 	}
 }
 
+// awaitStartRecords waits until all nodes of a new cluster have applied the entries that record their starts. So the
+// log stays idle until the test writes to it.
+func awaitStartRecords(t testing.TB, nodes []string) {
+	t.Helper()
+	for _, node := range nodes {
+		pollOrFail(t, func(ctx context.Context) error {
+			var list api.TransitionList
+			response, err := Get(ctx, node+api.PathTransitions)
+			if err != nil {
+				return err
+			}
+			if err := response.Decode(&list); err != nil {
+				return err
+			}
+			started := map[string]bool{}
+			for _, transition := range list.Transitions {
+				if change := transition.Cluster; change != nil && change.Node != "" {
+					started[change.Node] = true
+				}
+			}
+			if len(started) < len(nodes) {
+				return fmt.Errorf("%s has the starts of only %d nodes", node, len(started))
+			}
+			return nil
+		})
+	}
+}
+
 // RequireSameState waits until all nodes have applied the same index, and fails the test if their states differ. The
 // test must not write meanwhile.
 func RequireSameState(t testing.TB, c *Processes) {

@@ -48,6 +48,7 @@ func StartNodes(t testing.TB, n int, configure func(i int, c *server.Config)) *C
 		t.Cleanup(func() { c.close(i) })
 	}
 	c.AwaitReady()
+	awaitStartRecords(t, c.URLs())
 	return c
 }
 

@@ -65,6 +65,7 @@ func StartProcessesWithData(t testing.TB, data []string, flags ...string) *Proce
 		p.Start()
 	}
 	c.AwaitReady()
+	awaitStartRecords(t, c.URLs())
 	return c
 }
 
