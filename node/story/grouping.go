@@ -149,7 +149,7 @@ func followsClosely(before, after *history.Transition) bool {
 
 // leadsTo reports whether a transition only completes the previous one of its instance: as the first
 // check after a start, as a quick return after a loss, or as the expiry or the stop after a failed
-// check. So it is also one event if a supervisor restarts an unhealthy instance again and again.
+// check.
 func (s instanceState) leadsTo(t *history.Transition) bool {
 	if s.transition == nil {
 		return false
@@ -163,8 +163,11 @@ func (s instanceState) leadsTo(t *history.Transition) bool {
 		return before.restartsChecks() || before.isLoss()
 	case started, takenOver:
 		return before.isLoss()
-	case lostHeartbeats, stopped:
+	case lostHeartbeats:
 		return before == turnedUnhealthy
+	case stopped:
+		// A supervisor restarts an instance whose first check fails again and again.
+		return before == turnedUnhealthy && s.transition.From == history.ConditionUnknown
 	default:
 		return false
 	}
