@@ -50,7 +50,7 @@ func TestPolicyThatWasReadDuringARolloutCanBeWrittenAfterIt(t *testing.T) {
 	f.put("payments", "new", `{"address": "127.0.0.1", "port": 2, "metadata": {"version": "2"}}`)
 	f.startRollout("payments")
 	during := f.get(api.PathPolicy("payments")).wantStatus(200).Body.String()
-	if !strings.Contains(during, `"split":{"2":5}`) || strings.Contains(during, "started_by") {
+	if !strings.Contains(during, `"split":{"2":5}`) || strings.Contains(during, "started_at") {
 		t.Errorf("got %s, want the share of the rollout without its details", during)
 	}
 	f.call("DELETE", api.PathRollout("payments"), "").wantStatus(200)
