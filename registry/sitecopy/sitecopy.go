@@ -1,7 +1,9 @@
 // Package sitecopy has what 'muster sync cluster' and the nodes agree on about a copy from another
-// site. The nodes treat such a copy like any instance. They only show that it is one.
+// site. The nodes treat such a copy like any instance. They only show that it is one, and record
+// failovers in the history.
 //
-// The ID of a copy names its site, because the history keeps no metadata.
+// The ID of a copy names its site, because the history keeps no metadata. The replicated state depends
+// on the format of that ID, so it must not change.
 //
 // This package is not a stable API.
 package sitecopy
