@@ -41,11 +41,14 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 func (v View) Transitions(q history.Query) (api.TransitionList, error) {
 	q.Limit = cmp.Or(q.Limit, defaultTransitions)
 	found, err := v.records(q)
+	if err != nil {
+		return api.TransitionList{}, err
+	}
 	list := api.TransitionList{Index: v.Index(), Transitions: story.Transitions(found.Records), More: found.More}
 	if !found.CompleteSince.IsZero() {
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
-	return list, err
+	return list, nil
 }
 
 // HistoryEvents is like [View.Transitions], but returns events; see [story.Tell]. A limit of 0 means
@@ -53,13 +56,16 @@ func (v View) Transitions(q history.Query) (api.TransitionList, error) {
 func (v View) HistoryEvents(q history.Query) (api.HistoryEventList, error) {
 	// An incident or a failover can last through the whole period without a record in it.
 	found, err := v.records(history.Query{Service: q.Service, ID: q.ID, Limit: math.MaxInt})
+	if err != nil {
+		return api.HistoryEventList{}, err
+	}
 	slices.Reverse(found.Records)
 	list := story.Tell(found.Records, story.Period{Since: q.Since, Until: q.Until}, cmp.Or(q.Limit, defaultEvents))
 	list.Index = v.Index()
 	if found.CompleteSince.After(q.Since) {
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
-	return list, err
+	return list, nil
 }
 
 // records returns the records of a query that the caller may see, up to the index of the view.

@@ -174,16 +174,17 @@ func (s instanceState) leadsTo(t *history.Transition) bool {
 }
 
 func (g *group) event() event {
-	e := event{
+	kind, count := kindOf(g.main, g.all)
+	return event{
+		kind:    kind,
 		service: g.service,
 		version: g.version,
 		begin:   g.begin(),
 		end:     g.begin().Add(g.duration()),
+		count:   count,
 		records: asRecords(g.all),
 		message: g.message,
 	}
-	e.kind, e.count = kindOf(g.main, g.all)
-	return e
 }
 
 // kindOf classifies the transitions of an event, and counts the crashes or failures among them.

@@ -68,17 +68,23 @@ func (f *machineFailure) event() event {
 		all = append(all, g.all...)
 	}
 	slices.SortStableFunc(all, func(a, b *history.Transition) int { return timeOf(a).Compare(timeOf(b)) })
-	e := event{begin: timeOf(all[0]), end: timeOf(all[len(all)-1]), records: asRecords(all), message: f.message}
-	e.kind, e.count = kindOf(f.losses, all)
-	return e
+	kind, count := kindOf(f.losses, all)
+	return event{
+		kind:    kind,
+		begin:   timeOf(all[0]),
+		end:     timeOf(all[len(all)-1]),
+		count:   count,
+		records: asRecords(all),
+		message: f.message,
+	}
 }
 
 func (f *machineFailure) message() string {
 	services := wordList(distinct(f.losses, serviceOf))
 	instances := distinct(f.losses, func(t *history.Transition) string { return t.Service + "/" + t.ID })
 	text := fmt.Sprintf("%d instances at %s turned unhealthy: %s", len(instances), f.losses[0].Address, services)
-	if reasons := distinct(f.losses, details); len(reasons) == 1 && reasons[0] != "" {
-		text += " (" + reasons[0] + ")"
+	if reasons := distinct(f.losses, details); len(reasons) == 1 {
+		text += inParentheses(reasons[0])
 	}
 	back := 0
 	for _, g := range f.groups {
