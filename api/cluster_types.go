@@ -230,4 +230,8 @@ type RestoreResponse struct {
 	Index     uint64 `json:"index"` // of all restored instances
 	Instances int    `json:"instances"`
 	Services  int    `json:"services"`
+
+	// RolloutsDisabled has the services that had automatic rollouts in the snapshot. A restore disables
+	// them, because the snapshot does not know which versions are good now.
+	RolloutsDisabled []string `json:"rollouts_disabled,omitempty"`
 }

@@ -130,8 +130,7 @@ type PolicyChange struct {
 // RolloutChange is a stage of a rollout.
 type RolloutChange struct {
 	Version string                 `json:"version"`
-	Stage   string                 `json:"stage"` // "started", "proceeded", "promoted", "rolled_back" or "undecided"
-	Share   float64                `json:"share"` // of the version afterwards, in percent
+	Stage   string                 `json:"stage"` // "started", "retried", "promoted", "skipped" or "rolled_back"
 	Reason  registry.RolloutReason `json:"reason,omitzero"`
 }
 
@@ -219,7 +218,7 @@ const (
 	KindFailover  HistoryKind = "failover"  // a service has lost its instances, and was served from another site
 	KindCrash     HistoryKind = "crash"     // a process has ended without being told to stop
 	KindUnhealthy HistoryKind = "unhealthy" // instances have turned unhealthy for another reason
-	KindRollback  HistoryKind = "rollback"  // a rollout has ended without a promotion
+	KindRollback  HistoryKind = "rollback"  // a version was rolled back
 	KindRelease   HistoryKind = "release"   // a rollout has begun or succeeded, or a new version has started
 	KindCluster   HistoryKind = "cluster"   // a node of Muster has started, or a backup was restored
 	KindChange    HistoryKind = "change"    // anything else, such as a start, a stop or a new policy

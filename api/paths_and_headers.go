@@ -142,7 +142,8 @@ const (
 	ParamIndex       = "index"       // of a long poll: the known index; of a watch: the position to continue from
 	ParamConsistency = "consistency" // see [Linearizable]
 	ParamService     = "service"     // of transitions and calls; repeatable for a watch, call series and targets
-	ParamID          = "id"          // of transitions: the instance; of an abort: the rollout
+	ParamID          = "id"          // of transitions: the instance
+	ParamVersion     = "version"     // of a rollout
 	ParamSince       = "since"       // a time, or a duration before now
 	ParamUntil       = "until"       // like [ParamSince]
 	ParamWindow      = "window"      // of calls: the time before now that the figures cover

@@ -34,7 +34,7 @@ type ServiceSummary struct {
 	Zones     map[string]ZoneSummary `json:"zones"`                // instances without a zone are under ""
 	ChangedAt registry.Time          `json:"changed_at,omitempty"` // the time of ModifyIndex
 
-	Rollout *RolloutSummary `json:"rollout,omitempty"` // nil if the service has had none
+	Rollout *RolloutSummary `json:"rollout,omitempty"` // the latest one; nil without automatic rollouts
 
 	ServedFrom []SiteSummary `json:"served_from,omitempty"` // sorted by site
 }

@@ -2,37 +2,70 @@ package api
 
 import "github.com/musterhq/muster/registry"
 
-// RolloutRequest is the body of PUT /v1/rollouts/{service}.
+// RolloutAction is what an operator can do with a version. It is the last segment of the path.
+type RolloutAction string
+
+// The actions.
+const (
+	RolloutAbort   RolloutAction = "abort"   // rejects the version, also after its promotion
+	RolloutPromote RolloutAction = "promote" // accepts the version, also after a rollback
+	RolloutRetry   RolloutAction = "retry"   // forgets a rejected version, so that it is new again
+)
+
+// RolloutRequest is the body of POST /v1/rollouts/{service}/{action}.
 type RolloutRequest struct {
 	Version string `json:"version"`
-	registry.RolloutSettings
 }
 
-// RolloutSummary says what has become of the latest rollout of a service.
-// The fields are those of [registry.Rollout].
+// RolloutResponse is the response to a [RolloutRequest].
+type RolloutResponse struct {
+	Index uint64 `json:"index"`
+
+	// Rollout is nil after [RolloutRetry] if the version has no healthy instance.
+	Rollout *Rollout `json:"rollout,omitempty"`
+
+	*DrainResult // nil without [ParamDrain]
+}
+
+// RolloutSummary says what has become of a version.
 type RolloutSummary struct {
 	Version string                `json:"version"`
 	State   registry.RolloutState `json:"state"`
-	Share   float64               `json:"share"`
-	Since   registry.Time         `json:"since"`
+	Share   float64               `json:"share,omitempty"` // of the canary in percent; only while it is running
+	Since   registry.Time         `json:"since"`           // when the state last changed
 }
 
-// Rollout is the response to all methods of /v1/rollouts/{service}.
+// Rollout is the response to GET /v1/rollouts/{service}.
 type Rollout struct {
 	Service string `json:"service"`
 	RolloutSummary
-	registry.RolloutDetails
 
-	Plan     []float64 `json:"plan"`               // the shares of all steps
-	Replaced []string  `json:"replaced,omitempty"` // see [registry.Rollout.Replaced]
+	ID        uint64        `json:"id"` // the index at which the rollout started
+	StartedAt registry.Time `json:"started_at"`
 
-	// Message describes the reason for people, and is empty before the verdict. Its wording may change.
-	Message string `json:"message,omitempty"`
+	// Progress is nil after the verdict.
+	Progress *RolloutProgress `json:"progress,omitempty"`
 
-	// WaitingFor says what keeps an active rollout in its step. Warning says what its owner should
-	// do something about. Both are for people, and can be empty.
-	WaitingFor string `json:"waiting_for,omitempty"`
-	Warning    string `json:"warning,omitempty"`
+	// Reason is zero before the verdict. Message describes it for people, and its wording may change.
+	Reason  registry.RolloutReason `json:"reason,omitzero"`
+	Message string                 `json:"message,omitempty"`
 
-	*DrainResult // nil without [ParamDrain]
+	// Warning tells people why the rollout does not advance, or why calls do not go where its state
+	// suggests. It is usually empty.
+	Warning string `json:"warning,omitempty"`
+}
+
+// RolloutProgress describes a running rollout. Elapsed and the figures are what the present leader has
+// seen. They are zero if it does not respond.
+type RolloutProgress struct {
+	// Step is 1 while the share is capped at [registry.FirstStepCap], and 2 afterwards.
+	Step int `json:"step"`
+
+	// Elapsed counts only the time in which both sides had a healthy instance. The last comparison is
+	// made when it reaches Duration.
+	Elapsed  registry.Duration `json:"elapsed"`
+	Duration registry.Duration `json:"duration"`
+
+	Canary   registry.RolloutFigures `json:"canary"`
+	Baseline registry.RolloutFigures `json:"baseline"`
 }

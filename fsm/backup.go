@@ -55,6 +55,9 @@ type Summary struct {
 	Tokens    int                      `json:"tokens"`
 	Bytes     int64                    `json:"bytes"`
 	SHA256    Checksum                 `json:"sha256"` // of all bytes
+
+	// AutoRollouts has the sorted services with automatic rollouts, which a restore disables.
+	AutoRollouts []string `json:"auto_rollouts,omitempty"`
 }
 
 // Checksum is a SHA-256.
@@ -77,7 +80,15 @@ func Inspect(from io.Reader) (Summary, error) {
 	if err != nil {
 		return Summary{}, err
 	}
+	var autoRollouts []string
+	for p := range state.Registry.Policies() {
+		if p.RolloutDuration() > 0 {
+			autoRollouts = append(autoRollouts, p.Service)
+		}
+	}
 	return Summary{
+		AutoRollouts: autoRollouts,
+
 		Format:    h.Format,
 		ClusterID: h.ClusterID,
 		Index:     h.Index,

@@ -5,7 +5,7 @@
 //   - log_entry.go: how commands are encoded in an entry of the log
 //   - write_command.go, policy_command.go, rollout_commands.go, host_maintenance_command.go,
 //     token_commands.go: the commands
-//   - rollout_transitions.go: what each event of a rollout does to the shares
+//   - rollout_transitions.go: how rollouts start and end
 //   - split_rules.go: which changes of the shares are refused
 //   - full_registry.go: what the leader refuses if the registry is full
 //   - machine.go: how entries are applied and published

@@ -47,8 +47,6 @@ func (m *Machine) CheckCapacity(command Command) error {
 		if !command.Delete {
 			return m.checkRoomForPolicy(state, command.Policy.Service)
 		}
-	case StartRollout:
-		return m.checkRoomForPolicy(state, command.Service)
 	case HostMaintenanceChange:
 		if advice := m.textExceeds(state, command.Reason); command.Enabled && advice != "" {
 			return m.refuseAsFull(state, advice)

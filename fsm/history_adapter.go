@@ -17,12 +17,17 @@ func (t *txn) origin(by codec.Client) history.Origin {
 	}
 }
 
-// recordChanges adds the newest changes of instances to the history.
-func (t *txn) recordChanges(by codec.Client) {
+// followChanges applies the newest changes of instances to the rollouts, and adds them to the history.
+// Every command that changes instances must call it.
+func (t *txn) followChanges(by codec.Client) {
+	changes := t.registry.ChangesFrom(t.recorded)
+	for change := range changes {
+		t.updateRollouts(change, by)
+	}
+
 	origin := t.origin(by)
 	h := t.state.History()
 	nextBefore := h.Next()
-	changes := t.registry.ChangesFrom(t.recorded)
 	for change := range changes {
 		h = t.machine.history.Record(h, origin, change)
 		t.recorded++

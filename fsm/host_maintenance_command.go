@@ -64,6 +64,6 @@ func (h HostMaintenanceChange) apply(t *txn) (Result, error) {
 	result, err := t.once(h.Key, content, func() error {
 		return t.registry.SetHostMaintenance(t.entry.index, h.Host, requested)
 	})
-	t.recordChanges(h.By)
+	t.followChanges(h.By)
 	return result, err
 }

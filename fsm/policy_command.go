@@ -81,29 +81,22 @@ func (p PolicyChange) apply(t *txn) (Result, error) {
 // next returns the policy after the change, or nil.
 func (p PolicyChange) next(t *txn, old *registry.Policy, at registry.Revision) *registry.Policy {
 	next := p.Policy.Normalize()
-	if !p.Delete {
-		return at.SetPolicy(old, next)
-	}
-
-	rules := old.AccessRules()
-	keepsAccessRules := rules.Enforced() || (rules != nil && !p.DeleteAccess)
-	if !keepsAccessRules {
-		if !t.needsRollout(old) {
+	if p.Delete {
+		// Automatic rollouts outlast a deletion, which would otherwise give calls to rejected versions.
+		rules := old.AccessRules()
+		keepsAccessRules := rules.Enforced() || (rules != nil && !p.DeleteAccess)
+		if !keepsAccessRules && old.RolloutDuration() == 0 {
 			return nil
 		}
-		next.Access = &registry.Access{}
+		if !keepsAccessRules {
+			next.Access = &registry.Access{}
+		}
 	}
-	return at.SetPolicy(old, next)
-}
-
-// needsRollout reports whether a policy has a rollout that must outlast a deletion. Otherwise the
-// deletion would give calls to a version that was rolled back.
-func (t *txn) needsRollout(p *registry.Policy) bool {
-	if p.LatestRollout() == nil {
-		return false
+	stored := at.SetPolicy(old, next)
+	if stored.RolloutDuration() > 0 && old.RolloutDuration() == 0 {
+		stored.Rollouts = acceptRunning(t.registry.Versions(next.Service), at)
 	}
-	hasInstances := len(t.registry.Versions(p.Service)) > 0
-	return hasInstances || p.Rollout.Active()
+	return stored
 }
 
 // checkPrecondition compares p.If with the current policy, which may be nil.

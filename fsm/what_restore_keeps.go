@@ -75,6 +75,9 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 
 	for p := range backup.Registry.Policies() {
 		p.ModifyIndex = e.index
+		// The backup does not know which versions are good now. It would reject or test those that run.
+		p.AutoRollout = nil
+		p.Rollouts = nil
 		if err := txn.SetPolicy(e.index, p.Service, p); err != nil {
 			return backup, err
 		}

@@ -104,11 +104,7 @@ func (w Write) apply(t *txn) (Result, error) {
 		t.remember(w.Key, requestHash(w), results, err)
 	}
 	t.trimRecords()
-	changes := t.registry.ChangesFrom(t.recorded)
-	t.recordChanges(w.By)
-	for change := range changes {
-		t.forgetIfStopped(change)
-	}
+	t.followChanges(w.By)
 	return Result{Results: results}, err
 }
 

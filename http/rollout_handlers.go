@@ -12,45 +12,37 @@ func (h *handler) getRollout(w *response, r *nethttp.Request) error {
 	if err != nil {
 		return err
 	}
-	view, err := h.read(w, r, newParams(r))
-	if err != nil {
-		return err
-	}
-	return w.respond(view.Rollout(r.Context(), service))
-}
-
-func (h *handler) startRollout(w *response, r *nethttp.Request) error {
-	service, key, err := parseServiceChange(r)
-	if err != nil {
-		return err
-	}
-	var body api.RolloutRequest
-	if err := h.decodeBody(w, r, &body); err != nil {
-		return err
-	}
-
-	start := fsm.StartRollout{Key: key, Service: service, Version: body.Version, Settings: body.RolloutSettings}
-	rollout, index, err := h.node.StartRollout(r.Context(), w.caller, start)
-	w.setIndexOfChange(index, err)
-	return w.respond(rollout, err)
-}
-
-func (h *handler) abortRollout(w *response, r *nethttp.Request) error {
-	service, key, err := parseServiceChange(r)
-	if err != nil {
-		return err
-	}
 	p := newParams(r)
-	id, _ := p.index(api.ParamID)
-	drain := p.drain()
-	if err := p.err(); err != nil {
+	version, _ := p.text(api.ParamVersion)
+	view, err := h.read(w, r, p)
+	if err != nil {
 		return err
 	}
+	return w.respond(view.Rollout(r.Context(), service, version))
+}
 
-	abort := fsm.AbortRollout{Key: key, Service: service, ID: id}
-	rollout, index, err := h.node.AbortRollout(r.Context(), w.caller, abort, drain)
-	w.setIndexOfChange(index, err)
-	return w.respond(rollout, err)
+// changeRollout returns the handler of an action.
+func (h *handler) changeRollout(action api.RolloutAction) handlerFunc {
+	return func(w *response, r *nethttp.Request) error {
+		service, key, err := parseServiceChange(r)
+		if err != nil {
+			return err
+		}
+		p := newParams(r)
+		drain := p.drain()
+		if err := p.err(); err != nil {
+			return err
+		}
+		var body api.RolloutRequest
+		if err := h.decodeBody(w, r, &body); err != nil {
+			return err
+		}
+
+		change := fsm.RolloutChange{Key: key, Service: service, Version: body.Version, Action: action}
+		response, err := h.node.ChangeRollout(r.Context(), w.caller, change, drain)
+		w.setIndexOfChange(response.Index, err)
+		return w.respond(response, err)
+	}
 }
 
 // parseServiceChange returns the service and the idempotency key of a request.

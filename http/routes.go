@@ -88,8 +88,9 @@ func (h *handler) routes() []route {
 		{"delete_policy", del, policy, maxBody, h.deletePolicy},
 
 		{"rollout", get, rollout, maxBody, h.getRollout},
-		{"start_rollout", put, rollout, maxBody, noParams(h.startRollout)},
-		{"abort_rollout", del, rollout, maxBody, h.abortRollout},
+		{"abort_rollout", post, rollout + "/abort", maxBody, h.changeRollout(api.RolloutAbort)},
+		{"promote_rollout", post, rollout + "/promote", maxBody, h.changeRollout(api.RolloutPromote)},
+		{"retry_rollout", post, rollout + "/retry", maxBody, h.changeRollout(api.RolloutRetry)},
 
 		{"cluster", get, api.PathCluster, maxBody, h.cluster},
 		{"init_cluster", post, api.PathCluster, maxBody, noParams(h.initCluster)},

@@ -120,14 +120,14 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	return encodeGauges(instances, rate, failed, retries, p99, servedFrom, missing, share, since)
 }
 
-// rolloutGauges reads the policies, because a rollout can fail without any instance.
+// rolloutGauges reads the policies, because a verdict outlasts the instances.
 func rolloutGauges(caller node.Caller, view node.View) (share, since gauge, _ error) {
 	share = newGauge("muster_service_rollout_share_ratio",
-		"Share of the calls that the latest rollout has given its version.")
+		"Share of the calls that the canary gets, or 0 if the latest rollout has ended.")
 	since = newGauge("muster_service_rollout_timestamp_seconds",
-		"When the latest rollout reached its state or its step.")
+		"When the latest rollout reached its state.")
 	for _, p := range view.Policies().Policies {
-		r := p.Rollout
+		r := p.Rollouts.Latest()
 		if r == nil {
 			continue
 		}
@@ -137,7 +137,7 @@ func rolloutGauges(caller node.Caller, view node.View) (share, since gauge, _ er
 		labels := []*dto.LabelPair{
 			label("service", p.Service), label("state", string(r.State)), label("version", r.Version),
 		}
-		share.add(r.Share/100, labels...)
+		share.add(view.CanaryShare(p)/100, labels...)
 		since.add(float64(r.Since.Time().Unix()), labels...)
 	}
 	return share, since, nil

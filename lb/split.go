@@ -3,6 +3,7 @@ package lb
 import (
 	"cmp"
 	"errors"
+	"iter"
 	"math"
 	"math/rand/v2"
 	"net/http"
@@ -14,8 +15,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// This file applies the split and the pin header of a [registry.Policy]. A call first gets a group,
-// and then an instance of it. So the strategy, weights and zones can't move calls between versions.
+// This file applies the split, the rollouts and the pin header of a [registry.Policy]. A call first
+// gets a group, and then an instance of it. So the strategy and zones can't move calls between versions.
 
 // selection holds the candidates that match the filter and the tag of a query.
 type selection struct {
@@ -39,11 +40,11 @@ const restGroup = "\x00rest"
 // divide groups healthy endpoints as the policy says. The caller must hold s.mu.
 func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
 	selected := &selection{policy: s.snapshot.Policy}
-	if s.snapshot.Policy != nil && len(s.snapshot.Policy.Split) > 0 {
-		selected.groups = s.groupsWithShares(key, endpoints)
+	if split := s.snapshot.Policy.EffectiveSplit(instancesOf(endpoints)); len(split) > 0 {
+		selected.groups = s.groupsWithShares(key, split, endpoints)
 	}
 	if len(selected.groups) == 0 { // If all instances have a share of 0, they are better than none.
-		selected.groups = []group{{view: s.newView(key, "", withoutRejected(s.snapshot.Policy, endpoints))}}
+		selected.groups = []group{{view: s.newView(key, "", endpoints)}}
 	}
 	if s.snapshot.Policy != nil && s.snapshot.Policy.PinHeader != "" {
 		selected.versions = map[string]*view{}
@@ -54,21 +55,17 @@ func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
 	return selected
 }
 
-// withoutRejected leaves out the versions that a rollout has rejected, unless there are no others.
-func withoutRejected(policy *registry.Policy, endpoints []*endpoint) []*endpoint {
-	rollout := policy.LatestRollout()
-	if rollout == nil {
-		return endpoints
+func instancesOf(endpoints []*endpoint) iter.Seq[*registry.Instance] {
+	return func(yield func(*registry.Instance) bool) {
+		for _, e := range endpoints {
+			if !yield(e.instance.Load()) {
+				return
+			}
+		}
 	}
-	isRejected := func(e *endpoint) bool { return rollout.IsRejected(e.instance.Load().Version()) }
-	if others := slices.DeleteFunc(slices.Clone(endpoints), isRejected); len(others) > 0 {
-		return others
-	}
-	return endpoints
 }
 
-func (s *session) groupsWithShares(key viewKey, endpoints []*endpoint) (groups []group) {
-	split := s.snapshot.Policy.Split
+func (s *session) groupsWithShares(key viewKey, split registry.Split, endpoints []*endpoint) (groups []group) {
 	groupOf := func(i *registry.Instance) string {
 		if split.Lists(i.Version()) {
 			return i.Version()

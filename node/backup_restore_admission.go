@@ -94,7 +94,12 @@ func (n *Node) Restore(
 		log.WarnContext(ctx, "the snapshot was not restored", "error", err)
 		return api.RestoreResponse{}, err
 	}
-	return api.RestoreResponse{Index: restored.Index, Instances: summary.Instances, Services: services}, nil
+	return api.RestoreResponse{
+		Index:            restored.Index,
+		Instances:        summary.Instances,
+		Services:         services,
+		RolloutsDisabled: summary.AutoRollouts,
+	}, nil
 }
 
 // inspect checks a snapshot and seeks back to the start.

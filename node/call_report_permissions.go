@@ -65,24 +65,11 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 	return list, nil
 }
 
-// isRetired reports whether a rollout has taken all calls from a version. Callers fall back to such
-// a version while no better one is healthy.
+// isRetired reports whether a rollback has taken all calls from a version. Callers fall back to such a
+// version while no other one is healthy.
 func isRetired(state *catalog.State, service, version string) bool {
-	r := state.Policy(service).LatestRollout()
-	if !r.IsRejected(version) && !r.IsReplaced(version) {
-		return false
-	}
-	for other, count := range state.Versions(service) {
-		// A replaced version is better only than a rejected one.
-		isBetter := !r.IsRejected(other)
-		if r.IsReplaced(other) {
-			isBetter = r.IsRejected(version)
-		}
-		if isBetter && count.Healthy > 0 {
-			return true
-		}
-	}
-	return false
+	rollouts := state.Policy(service).KnownRollouts()
+	return rollouts.IsRejected(version) && hasAlternative(rollouts, state.Versions(service))
 }
 
 // CallSeries returns the calls to each of 1 to [calls.MaxSeries] services over time. Like

@@ -13,7 +13,7 @@ import (
 // maintenance while a version with a better standing has a healthy instance.
 func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	policy := s.Policy()
-	if policy == nil || len(policy.Split) == 0 {
+	if policy == nil || len(policy.Split)+len(policy.Rollouts) == 0 {
 		return s.Instances()
 	}
 	best := standing.BestHealthy(policy, s.Instances())
@@ -21,7 +21,7 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 		for i := range s.Instances() {
 			if own := standing.Of(policy, i.Version()); own > best && !i.Maintenance.Enabled {
 				i = new(*i)
-				i.Maintenance = registry.Maintenance{Enabled: true, Reason: reasonToHide(own)}
+				i.Maintenance = registry.Maintenance{Enabled: true, Reason: reasonToHide(policy, own)}
 			}
 			if !yield(i) {
 				return
@@ -30,9 +30,13 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	}
 }
 
-func reasonToHide(s standing.Standing) string {
-	if s == standing.HasNoShare {
+func reasonToHide(policy *registry.Policy, s standing.Standing) string {
+	switch {
+	case s == standing.IsCapped:
+		return "its version is in the first step of its rollout; see 'muster rollout status'"
+	case len(policy.Split) == 0:
+		return "its version was rolled back; see 'muster rollout status'"
+	default:
 		return "its version has a share of 0; see 'muster split'"
 	}
-	return "its version is not promoted; see 'muster rollout'"
 }

@@ -1,9 +1,7 @@
 package node
 
 import (
-	"cmp"
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -11,89 +9,98 @@ import (
 	"github.com/musterhq/muster/node/rollout"
 	"github.com/musterhq/muster/node/story"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
-// Rollout returns the latest rollout of a service, or [registry.ErrRolloutNotFound]. It asks the
-// leader for the progress of an active one, and does without it after a second.
-func (v View) Rollout(ctx context.Context, service string) (api.Rollout, error) {
-	v.caller = v.caller.withoutPublic() // It names clients and counts calls.
+// Rollout returns the rollout of a version, or the latest one if the version is empty. Its errors are
+// those of [fsm.FindRollout]. It asks the leader for the progress of a running rollout, and does without
+// it after a second.
+func (v View) Rollout(ctx context.Context, service, version string) (api.Rollout, error) {
+	v.caller = v.caller.withoutPublic() // It counts calls.
 	if err := v.authorize(service); err != nil {
 		return api.Rollout{}, err
 	}
-	r, err := rolloutOf(service, v.state.Policy(service))
+	policy := v.state.Policy(service)
+	record, err := fsm.FindRollout(service, policy, version)
 	if err != nil {
-		return r, err
+		return api.Rollout{}, err
 	}
-	if r.State.Active() {
+	r := describeRollout(policy, record, v.state.Versions(service))
+	if r.Progress != nil {
 		rollout.AddProgress(ctx, v.node.peers.CallLeaderIdempotent, &r)
 	}
-	r.Warning = cmp.Or(r.Warning, rollout.StateWarning(v.state.Policy(service), v.state.Versions(service)))
 	return r, nil
 }
 
-// StartRollout begins a rollout or joins it, and returns it with the index of the change.
-// The key and the errors work as in [Node.Write].
-func (n *Node) StartRollout(ctx context.Context, caller Caller, c fsm.StartRollout) (api.Rollout, uint64, error) {
-	request := WriteRequest{Key: c.Key}
-	c.Key = caller.ownKey(c.Key)
-	c.By = caller.client()
-	c.Settings = c.Settings.WithDefaults()
-	return n.changeRollout(ctx, caller, c.Service, request, c)
+// CanaryShare returns the share of the calls that the canary of a service gets in percent, or 0.
+func (v View) CanaryShare(p *registry.Policy) float64 {
+	return v.state.Versions(p.Service).CanaryShare(p.Rollouts)
 }
 
-// AbortRollout takes the latest rollout of a service back, and returns it with the index of the
-// change. The key, the drain and the errors work as in [Node.Write].
-func (n *Node) AbortRollout(
-	ctx context.Context, caller Caller, c fsm.AbortRollout, drain time.Duration,
-) (api.Rollout, uint64, error) {
+// ChangeRollout aborts, promotes or retries a version. The key, the drain and the errors work as in
+// [Node.Write].
+func (n *Node) ChangeRollout(
+	ctx context.Context, caller Caller, c fsm.RolloutChange, drain time.Duration,
+) (api.RolloutResponse, error) {
 	request := WriteRequest{Key: c.Key, Drain: drain}
 	c.Key = caller.ownKey(c.Key)
 	c.By = caller.client()
-	return n.changeRollout(ctx, caller, c.Service, request, c)
-}
-
-func (n *Node) changeRollout(
-	ctx context.Context, caller Caller, service string, request WriteRequest, c fsm.Command,
-) (api.Rollout, uint64, error) {
-	if err := n.admitCommand(ctx, caller, service, request, c); err != nil {
-		return api.Rollout{}, 0, err
+	if err := n.admitCommand(ctx, caller, c.Service, request, c); err != nil {
+		return api.RolloutResponse{}, err
 	}
 	result, err := n.proposeFor(ctx, caller, c, registry.MaxPolicyBytes)
 	if err != nil {
-		return api.Rollout{}, 0, err
+		return api.RolloutResponse{}, err
 	}
-	r, err := rolloutOf(service, result.Policy)
-	if err != nil {
-		return r, 0, err
+	response := api.RolloutResponse{Index: result.Index}
+	if drain > 0 {
+		response.DrainResult = n.drain(ctx, []string{c.Service}, result.Index, drain)
 	}
-	if request.Drain > 0 {
-		r.DrainResult = n.drain(ctx, []string{service}, result.Index, request.Drain)
+	if record := result.Policy.KnownRollouts().Find(c.Version); record != nil {
+		response.Rollout = new(describeRollout(result.Policy, record, n.state().Versions(c.Service)))
 	}
-	r.Warning = cmp.Or(r.Warning, rollout.StateWarning(result.Policy, n.state().Versions(service)))
-	return r, result.Index, nil
+	return response, nil
 }
 
-// rolloutOf returns the rollout in a policy, which can be nil.
-func rolloutOf(service string, policy *registry.Policy) (api.Rollout, error) {
-	r := policy.LatestRollout()
-	if r == nil {
-		return api.Rollout{}, fmt.Errorf("%w: service %q has had none", registry.ErrRolloutNotFound, service)
+// describeRollout returns a record of a policy without what only the leader knows.
+func describeRollout(p *registry.Policy, record *registry.Rollout, versions catalog.Versions) api.Rollout {
+	r := api.Rollout{
+		Service:        p.Service,
+		RolloutSummary: summarizeRollout(p.Rollouts, record, versions),
+		ID:             record.ID,
+		StartedAt:      record.StartedAt,
+		Reason:         record.Reason,
+		Message:        story.RolloutReason(record.Reason),
 	}
-	return api.Rollout{
-		Service:        service,
-		RolloutSummary: *summarizeRollout(r),
-		RolloutDetails: r.RolloutDetails,
-		Message:        story.RolloutReason(r.Version, r.State, r.Reason),
-		Plan:           r.Plan(),
-		Replaced:       r.Replaced,
-		Warning:        rollout.SettingsWarning(r),
-	}, nil
+	isRunning := record.State == registry.RolloutRunning
+	if isRunning {
+		r.Progress = &api.RolloutProgress{Step: 2, Duration: *p.AutoRollout}
+		if record.Cap > 0 {
+			r.Progress.Step = 1
+		}
+	}
+
+	isHealthy := versions[record.Version].Healthy > 0
+	switch {
+	case isRunning && !isHealthy:
+		r.Warning = "the rollout is paused, because the canary has no healthy instance"
+	case isRunning && versions.Baseline(p.Rollouts).Healthy == 0:
+		r.Warning = "the rollout is paused, because the baseline has no healthy instance; the canary gets all calls"
+	case record.State == registry.RolloutRolledBack && isHealthy && !hasAlternative(p.Rollouts, versions):
+		r.Warning = record.Version + " still gets calls, because no accepted version is healthy"
+	}
+	return r
 }
 
-// summarizeRollout returns nil for nil.
-func summarizeRollout(r *registry.Rollout) *api.RolloutSummary {
-	if r == nil {
-		return nil
+func summarizeRollout(all registry.Rollouts, r *registry.Rollout, versions catalog.Versions) api.RolloutSummary {
+	summary := api.RolloutSummary{Version: r.Version, State: r.State, Since: r.Since}
+	if r.State == registry.RolloutRunning {
+		summary.Share = versions.CanaryShare(all)
 	}
-	return &api.RolloutSummary{Version: r.Version, State: r.State, Share: r.Share, Since: r.Since}
+	return summary
+}
+
+// hasAlternative reports whether a version that is not rejected has a healthy instance.
+func hasAlternative(rollouts registry.Rollouts, versions catalog.Versions) bool {
+	return versions.Baseline(rollouts).Healthy > 0 || versions.CanaryShare(rollouts) > 0
 }

@@ -49,8 +49,10 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 		Zones:       map[string]api.ZoneSummary{},
 		ModifyIndex: s.Index(),
 		ChangedAt:   s.ChangedAt(),
-		Rollout:     summarizeRollout(s.Policy().LatestRollout()),
 		ServedFrom:  summarizeSites(instances),
+	}
+	if r := s.Policy().KnownRollouts().Latest(); r != nil {
+		summary.Rollout = new(summarizeRollout(s.Policy().Rollouts, r, s.Versions()))
 	}
 	var consulDefault, ownDefault bool
 	for _, i := range instances {

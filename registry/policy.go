@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"maps"
 	"math"
 	"slices"
 	"strings"
+	"time"
 )
 
 // Policy says how callers call a service: which versions get the calls, how long a call may take,
@@ -17,9 +19,12 @@ import (
 type Policy struct {
 	Service string `json:"service,omitempty"` // in lower case
 
-	// Split has the shares that callers follow. In a policy from a cluster, it includes those of
-	// Rollout; see [Policy.ManualSplit].
+	// Split gives versions fixed shares of the calls. It can't be set together with AutoRollout.
 	Split Split `json:"split,omitempty"`
+
+	// AutoRollout enables automatic rollouts, and is the duration of each one: 10 s to 24 h. When a
+	// policy is set, nil keeps the current value, and a pointer to 0 disables them.
+	AutoRollout *Duration `json:"auto_rollout,omitempty"`
 
 	Sticky Sticky `json:"sticky,omitzero"`
 
@@ -46,29 +51,33 @@ type Policy struct {
 	// The registry sets these fields, and ignores the values that a client sends.
 	ModifyIndex uint64   `json:"modify_index,omitempty"`
 	SplitSince  Time     `json:"split_since,omitempty"` // when the split was last changed; 0 without one
-	Rollout     *Rollout `json:"rollout,omitempty"`     // nil if the service has had none
+	Rollouts    Rollouts `json:"rollouts,omitempty"`    // empty without AutoRollout
 }
 
-// LatestRollout returns the field Rollout, or nil if p is nil.
-func (p *Policy) LatestRollout() *Rollout {
+// RolloutDuration returns the value of AutoRollout, or 0 if automatic rollouts are disabled.
+// p can be nil.
+func (p *Policy) RolloutDuration() time.Duration {
+	if p == nil || p.AutoRollout == nil {
+		return 0
+	}
+	return time.Duration(*p.AutoRollout)
+}
+
+// KnownRollouts returns the field Rollouts, or nil if p is nil.
+func (p *Policy) KnownRollouts() Rollouts {
 	if p == nil {
 		return nil
 	}
-	return p.Rollout
+	return p.Rollouts
 }
 
-// ManualSplit returns a copy of the split without the shares that come from rollouts. p can be nil.
-func (p *Policy) ManualSplit() Split {
-	if p == nil {
-		return nil
+// EffectiveSplit returns the shares that a caller with these healthy instances follows: the field
+// Split, or else [Rollouts.Split]. p can be nil. Do not change the result.
+func (p *Policy) EffectiveSplit(healthy iter.Seq[*Instance]) Split {
+	if p != nil && len(p.Split) > 0 {
+		return p.Split
 	}
-	manual := maps.Clone(p.Split)
-	for version, share := range p.Rollout.Shares() {
-		if manual[version] == share { // Otherwise a client has changed the policy that it has read.
-			delete(manual, version)
-		}
-	}
-	return manual
+	return p.KnownRollouts().Split(healthy)
 }
 
 // Sticky names the header or the cookie that identifies a user.
@@ -170,7 +179,10 @@ func (p *Policy) Clone() *Policy {
 	c := *p
 	c.Split = maps.Clone(p.Split)
 	c.Routes = slices.Clone(p.Routes)
-	c.Rollout = p.Rollout.Clone()
+	c.Rollouts = slices.Clone(p.Rollouts)
+	if c.AutoRollout != nil {
+		c.AutoRollout = new(*c.AutoRollout)
+	}
 	if c.Retries != nil {
 		c.Retries = new(*c.Retries)
 	}
@@ -189,15 +201,14 @@ func (p *Policy) Clone() *Policy {
 	return &c
 }
 
-// Normalize returns a copy with the service in lower case, and without the fields and the shares
-// that the registry sets.
+// Normalize returns a copy with the service in lower case, and without the fields that the registry
+// sets.
 func (p *Policy) Normalize() Policy {
 	c := p.Clone()
 	c.Service = FoldName(p.Service)
 	c.ModifyIndex = 0
 	c.SplitSince = 0
-	c.Split = p.ManualSplit()
-	c.Rollout = nil
+	c.Rollouts = nil
 	if c.Access != nil {
 		c.Access.normalize()
 	}
@@ -217,35 +228,23 @@ func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	if next.Access.IsEmpty() {
 		next.Access = nil
 	}
-	if old.LatestRollout() != nil {
-		next.keepRollout(old)
+	if old != nil {
+		next.AutoRollout = cmp.Or(next.AutoRollout, old.AutoRollout)
+	}
+	if next.RolloutDuration() == 0 {
+		next.AutoRollout = nil
+	} else {
+		next.Rollouts = old.KnownRollouts()
 	}
 	if old != nil && old.document() == next.document() {
 		return old
 	}
-	r.Stamp(old, &next)
+	r.stamp(old, &next)
 	return &next
 }
 
-// keepRollout adds the rollout of the old policy, and its shares. A different share in p wins.
-// While a rollout is active, a policy without a split keeps the manual shares too.
-func (p *Policy) keepRollout(old *Policy) {
-	manual := p.Split
-	if len(manual) == 0 && old.Rollout.Active() {
-		manual = old.ManualSplit()
-	}
-	p.Rollout = old.Rollout.Clone()
-	p.Split = p.Rollout.Shares()
-	for version, share := range manual {
-		if share != p.Split[version] {
-			p.Rollout.Forget(version)
-		}
-		p.Split[version] = share
-	}
-}
-
-// Stamp sets ModifyIndex and SplitSince of a policy that replaces old, which can be nil.
-func (r Revision) Stamp(old, next *Policy) {
+// stamp sets ModifyIndex and SplitSince of a policy that replaces old, which can be nil.
+func (r Revision) stamp(old, next *Policy) {
 	next.ModifyIndex = r.Index
 	switch {
 	case len(next.Split) == 0:

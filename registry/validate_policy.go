@@ -30,10 +30,13 @@ func (p *Policy) Validate() error {
 	if err := validateName("service", p.Service); err != nil {
 		return err
 	}
-	if manual := len(p.ManualSplit()); manual > maxSplitVersions {
-		return invalid("split", "must have at most %d versions, not %d", maxSplitVersions, manual)
+	if len(p.Split) > maxSplitVersions {
+		return invalid("split", "must have at most %d versions, not %d", maxSplitVersions, len(p.Split))
 	}
 	if err := p.Split.validate(); err != nil {
+		return err
+	}
+	if err := p.validateAutoRollout(); err != nil {
 		return err
 	}
 	if err := p.Sticky.validate(); err != nil {

@@ -43,3 +43,7 @@ func BucketsOf[T uint32 | uint64](latencies *[NumBuckets]T) (buckets []api.Laten
 	}
 	return buckets
 }
+
+// StallTime is how long a try can wait for its response headers before a rollout counts it against its
+// version. It is the upper bound of a bucket, so stalled tries are those in the higher buckets.
+const StallTime = 15 * time.Second

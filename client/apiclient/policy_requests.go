@@ -2,7 +2,6 @@ package apiclient
 
 import (
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -42,24 +41,20 @@ func DeletePolicy(p registry.Policy, drain time.Duration) Call[api.DeregisterRes
 	return validated(r, func(d api.DeregisterResponse) bool { return d.Index > 0 })
 }
 
-// StartRollout begins the rollout of a version, or joins it.
-func StartRollout(service string, body api.RolloutRequest) Call[api.Rollout] {
-	return validated(write(http.MethodPut, api.PathRollout(service), body), isRollout)
-}
-
-// GetRollout returns the latest rollout of a service, with a linearizable read.
-func GetRollout(service string) Call[api.Rollout] {
-	return validated(Query{Linearizable: true}.read(api.PathRollout(service)), isRollout)
-}
-
-// AbortRollout takes the latest rollout of a service back. It must have the ID, unless that is 0.
-// The node waits for a drain as for [Deregister].
-func AbortRollout(service string, id uint64, drain time.Duration) Call[api.Rollout] {
-	r := write(http.MethodDelete, api.PathRollout(service), nil).withDrain(drain)
-	if id != 0 {
-		r.query.Set(api.ParamID, strconv.FormatUint(id, 10))
+// GetRollout returns the rollout of a version, or the latest one if the version is empty. The read is
+// linearizable. The error matches [registry.ErrRolloutNotFound] if there is no such rollout, and
+// [registry.ErrPolicyNotFound] if automatic rollouts are disabled.
+func GetRollout(service, version string) Call[api.Rollout] {
+	r := Query{Linearizable: true}.read(api.PathRollout(service))
+	if version != "" {
+		r.query.Set(api.ParamVersion, version)
 	}
-	return validated(r, isRollout)
+	return validated(r, func(r api.Rollout) bool { return r.ID > 0 })
 }
 
-func isRollout(r api.Rollout) bool { return r.ID > 0 }
+// ChangeRollout aborts, promotes or retries a version. The node waits for a drain as for [Deregister].
+func ChangeRollout(service, version string, action api.RolloutAction, drain time.Duration) Call[api.RolloutResponse] {
+	path := api.PathRollout(service) + "/" + string(action)
+	r := write(http.MethodPost, path, api.RolloutRequest{Version: version}).withDrain(drain)
+	return validated(r, func(r api.RolloutResponse) bool { return r.Index > 0 })
+}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"net/http"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/connectivity"
@@ -23,14 +24,22 @@ const connectWaitInterval = 50 * time.Millisecond
 // not ready. Those calls wait or fail. Otherwise the version that connects first would get all
 // calls, even with a share of 0. The caller must hold b.mu.
 func (b *clientBalancer) awaitedInstances() map[string]bool {
-	if b.policy == nil || (len(b.policy.Split) == 0 && b.policy.PinHeader == "") {
+	if b.policy == nil {
+		return nil
+	}
+	var instances []*registry.Instance
+	for _, c := range b.state.children {
+		instances = append(instances, instanceOf(c.Endpoint))
+	}
+	split := b.policy.EffectiveSplit(slices.Values(instances))
+	if len(split) == 0 && b.policy.PinHeader == "" {
 		return nil
 	}
 	ready, shareIsReady := map[string]bool{}, false
 	for _, c := range b.state.children {
 		if version := instanceOf(c.Endpoint).Version(); c.State.ConnectivityState == connectivity.Ready {
 			ready[version] = true
-			shareIsReady = shareIsReady || b.policy.Split.Share(version) > 0
+			shareIsReady = shareIsReady || split.Share(version) > 0
 		}
 	}
 	awaited, unreadySince := map[string]bool{}, map[string]time.Time{}
@@ -44,7 +53,7 @@ func (b *clientBalancer) awaitedInstances() map[string]bool {
 		if connecting {
 			b.publishAfter(connectWaitInterval)
 		}
-		awaited[i.ID] = connecting || (!shareIsReady && b.policy.Split.Share(i.Version()) > 0)
+		awaited[i.ID] = connecting || (!shareIsReady && split.Share(i.Version()) > 0)
 		unreadySince[i.Version()] = since
 	}
 	b.unreadySince = unreadySince

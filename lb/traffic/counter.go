@@ -188,7 +188,7 @@ func (c *Counter) AddTry(service string, try Try) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if try.Policy != nil {
-		s.inRollout = try.Policy.Rollout.Active()
+		s.inRollout = try.Policy.Rollouts.Running() != nil
 	}
 	if try.Retry {
 		s.retries++

@@ -84,12 +84,11 @@ func (s sample) since(earlier sample) Increase {
 	return increase
 }
 
-// counterQuery selects the tries of one service under a range of policies. The zero value selects
+// counterQuery selects the tries of one service under the policies from an index on. The zero value selects
 // the calls to all services instead.
 type counterQuery struct {
 	Service     string `json:"service,omitempty"`
 	FirstPolicy uint64 `json:"first_policy,omitempty"`
-	LastPolicy  uint64 `json:"last_policy,omitempty"`
 }
 
 func (s *store) samples(q counterQuery) (samples []sample) {
@@ -103,8 +102,7 @@ func (s *store) samples(q counterQuery) (samples []sample) {
 		return samples
 	}
 	for _, r := range s.records {
-		inRange := r.Policy >= q.FirstPolicy && r.Policy <= q.LastPolicy
-		selected := r.Service == q.Service && inRange
+		selected := r.Service == q.Service && r.Policy >= q.FirstPolicy
 		if selected && r.counter != nil {
 			samples = append(samples, r.counter.sample(r.key))
 		}
@@ -138,10 +136,10 @@ func (r *Reader) Calls(ctx context.Context) []Increase {
 }
 
 // Tries returns the new first tries of the calls to a service, except for calls that asked for a
-// version. An inclusive range of modify indexes selects the policies. That range already excludes
-// old tries, so the first reading also has those from before the reader.
-func (r *Reader) Tries(ctx context.Context, service string, firstPolicy, lastPolicy uint64) []Increase {
-	q := counterQuery{Service: service, FirstPolicy: firstPolicy, LastPolicy: lastPolicy}
+// version. It selects the tries under policies whose modify index is at least firstPolicy. That already
+// excludes old tries, so the first reading also has those from before the reader.
+func (r *Reader) Tries(ctx context.Context, service string, firstPolicy uint64) []Increase {
+	q := counterQuery{Service: service, FirstPolicy: firstPolicy}
 	return r.read(ctx, q, r.tries, math.MaxInt64)
 }
 

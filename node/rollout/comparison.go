@@ -9,7 +9,7 @@ import (
 
 // The limits of the comparison. They were chosen with simulation_test.go.
 const (
-	// A window ends when both groups have had windowTries, or the canary alone canaryWindowTries.
+	// A window ends when both sides have had windowTries, or the canary alone canaryWindowTries.
 	windowTries       = 20
 	canaryWindowTries = 100
 
@@ -17,171 +17,144 @@ const (
 	minFailureExcess     = 0.01
 	minClientErrorExcess = 0.1
 
-	// An excess with a p-value below certainP decides. One below suspectP makes the step wait.
-	certainP = 1e-4
-	suspectP = 0.05
+	// An excess decides if its p-value is below earlyP at any reading, or below finalP at the end. The
+	// checks that confirm it need only confirmingP.
+	earlyP      = 1e-4
+	finalP      = 0.005
+	confirmingP = 0.05
 
-	// A burst of failures can hit any instance. So a rollback ignores the worse half of the
-	// windows, within these limits.
-	minIgnoredWindows = 4
+	// A burst of failures can hit any instance. So an excess must remain without the worst windows:
+	// half of them at any reading and an eighth at the end, within these limits.
+	minIgnoredWindows = 4 // not at the end
 	maxIgnoredWindows = 8
 
-	// A group is broken if it fails brokenExcess more than the other one. The canary goes back after
-	// brokenReadings in a row.
+	// The canary is broken if it fails brokenExcess more than the baseline, in brokenReadings in a row.
 	brokenExcess   = 0.5
 	brokenReadings = 3
 
-	// The canary goes back if it is slow in slowWindows in a row. Fewer can be a cold start.
+	// The canary is slow if it is so in slowWindows in a row.
 	slowWindows = 6
 )
 
-// comparison compares the canary with the rest during one step. Sums over several steps would
-// mislead: an outage of both groups during a late step hits mostly the canary's calls.
+// comparison compares the canary with the baseline. It does so within windows of time, because the
+// share of the canary changes: in a plain sum, a shared outage at a time with a high share would look
+// like a fault of the canary.
 type comparison struct {
-	share    float64 // of the canary in the calls of both groups, from 0 to 1
-	minCalls float64
-
-	total          groups
-	totalLatencies latencies
-
-	windows       []groups // the complete ones; each has one or more readings
-	open          groups   // the tries after them
+	windows       windows // the complete ones; each has one or more readings
+	open          sides   // the tries after them
 	openLatencies latencies
 
-	slowInARow int                    // of the last windows
-	slowness   registry.RolloutReason // in the last window
+	share    float64 // of the canary during the open window, in percent
+	promised float64 // how many tries the canary should have had, by its share
+
+	slowInARow    int       // of the last windows
+	lastLatencies latencies // of the last window
 
 	// If the canary fails most tries, its callers' circuit breakers open. Then it completes no
 	// window, and its total hardly changes. So the last such readings have a sum of their own.
 	brokenInARow int
-	whileBroken  groups
+	whileBroken  sides
 }
 
 // add adds the tries that were reported since the last reading.
 func (c *comparison) add(r *reading) {
-	c.total = c.total.plus(r.tries)
-	c.totalLatencies.add(&r.latencies)
+	if r.share != c.share {
+		c.endWindow()
+		c.share = r.share
+	}
+	c.promised += r.share / 100 * r.tries.count()
 	c.open = c.open.plus(r.tries)
 	c.openLatencies.add(&r.latencies)
-	if c.fillsWindow(c.open) {
+	if min(c.open.canary.count, c.open.baseline.count) >= windowTries || c.open.canary.count >= canaryWindowTries {
+		c.slowInARow++
+		if c.lastLatencies = c.openLatencies; c.lastLatencies.slowness() == "" {
+			c.slowInARow = 0
+		}
 		c.endWindow()
 	}
 
-	if r.tries.withClientErrors().excess() > brokenExcess {
+	if r.tries.excess(tries.errors) > brokenExcess {
 		c.brokenInARow++
 	} else if r.tries.canary.count > 0 {
 		c.brokenInARow = 0
-		c.whileBroken = groups{}
+		c.whileBroken = sides{}
 	}
 	if c.brokenInARow > 0 {
 		c.whileBroken = c.whileBroken.plus(r.tries)
 	}
 }
 
-func (c *comparison) fillsWindow(g groups) bool {
-	bothHaveEnough := min(g.canary.count, g.rest.count) >= min(windowTries, c.minCalls)
-	return bothHaveEnough || g.canary.count >= canaryWindowTries
-}
-
 func (c *comparison) endWindow() {
-	c.slowness = c.openLatencies.slowness()
-	if c.slowness.Code == "" {
-		c.slowInARow = 0
-	} else {
-		c.slowInARow++
+	if c.open.count() > 0 {
+		c.windows = append(c.windows, c.open)
 	}
-	c.windows = append(c.windows, c.open)
-	c.open = groups{}
+	c.open = sides{}
 	c.openLatencies = latencies{}
 }
 
-// isAvoided reports whether the canary has had less than half of the tries that its share promises.
-func (c *comparison) isAvoided(g groups) bool {
-	expected := c.share * g.count()
-	return expected >= windowTries && g.canary.count < expected/2
+// pause keeps the tries so far from being compared with those that follow an outage.
+func (c *comparison) pause() {
+	c.endWindow()
+	c.brokenInARow = 0
+	c.whileBroken = sides{}
 }
+
+func (c *comparison) allWindows() windows { return append(slices.Clip(c.windows), c.open) }
 
 // failureTest says what counts as a failure, and how much more of it matters.
 type failureTest struct {
-	counted   func(groups) groups
+	counted   func(tries) float64
 	minExcess float64
 	code      registry.RolloutReasonCode
 }
 
-func (t failureTest) failsMore(g groups, maxP float64) bool {
-	return t.counted(g).failsMore(t.minExcess, maxP)
-}
-
 func (c *comparison) failureTests() []failureTest {
-	failures := failureTest{
-		counted:   func(g groups) groups { return g },
-		minExcess: minFailureExcess,
-		code:      registry.VerdictFailures,
-	}
-	if c.isAvoided(c.total) {
+	failures := failureTest{tries.failures, minFailureExcess, registry.VerdictFailures}
+	isAvoided := c.promised >= windowTries && c.allWindows().sum().canary.count < c.promised/2
+	if isAvoided {
 		// Open circuit breakers hide how much an overloaded canary would fail.
 		failures.minExcess = 0
 	}
-	clientErrors := failureTest{
-		counted:   groups.withClientErrors,
-		minExcess: minClientErrorExcess,
-		code:      registry.VerdictClientErrors,
-	}
-	return []failureTest{failures, clientErrors}
+	return []failureTest{failures, {tries.errors, minClientErrorExcess, registry.VerdictClientErrors}}
 }
 
-// reasonToRollBack says why the canary must go back. Otherwise the reason has no code.
-func (c *comparison) reasonToRollBack() registry.RolloutReason {
+// failure returns a code and the tries behind it if the canary certainly fails more than the baseline.
+func (c *comparison) failure() (registry.RolloutReasonCode, sides) {
+	all := c.allWindows()
+	ignored := min(max((len(c.windows)+1)/2, minIgnoredWindows), maxIgnoredWindows)
 	for _, test := range c.failureTests() {
-		if c.brokenInARow >= brokenReadings && test.failsMore(c.whileBroken, certainP) {
-			return c.whileBroken.reason(test.code)
+		if c.brokenInARow >= brokenReadings && test.failsMore(windows{c.whileBroken}, earlyP) {
+			return test.code, c.whileBroken
 		}
-		if test.failsMore(c.total, certainP) && test.failsMore(c.withoutBursts(test), suspectP) {
-			return c.total.reason(test.code)
+		if test.failsMore(all, earlyP) && test.failsMore(test.withoutWorst(c.windows, ignored), confirmingP) {
+			return test.code, all.sum()
 		}
 	}
-	if c.slowInARow >= slowWindows {
-		return c.slowness
-	}
-	return registry.RolloutReason{}
+	return "", sides{}
 }
 
-// withoutBursts returns the tries without the windows in which the canary did worst.
-func (c *comparison) withoutBursts(test failureTest) (sum groups) {
-	half := (len(c.windows) + 1) / 2
-	ignored := min(max(half, minIgnoredWindows), maxIgnoredWindows, len(c.windows))
-	worstFirst := func(a, b groups) int { return cmp.Compare(test.counted(b).excess(), test.counted(a).excess()) }
-	for _, window := range slices.SortedFunc(slices.Values(c.windows), worstFirst)[ignored:] {
-		sum = sum.plus(window)
-	}
-	return sum
-}
-
-// suspicion says what looks wrong with the canary, or returns "". earlierRest has the rest's tries
-// in the earlier steps.
-func (c *comparison) suspicion(earlierRest tries) string {
-	const failsMore = "it has failed more than the rest"
-	if c.brokenInARow > 0 {
-		return failsMore
-	}
-	var lastWindow groups
-	if len(c.windows) > 0 {
-		lastWindow = c.windows[len(c.windows)-1]
-	}
+// finalFailure is like [comparison.failure] for the last comparison.
+func (c *comparison) finalFailure() registry.RolloutReasonCode {
+	all := c.allWindows()
+	ignored := min(len(all)/8, maxIgnoredWindows)
 	for _, test := range c.failureTests() {
-		if test.failsMore(c.total, suspectP) || test.failsMore(lastWindow, suspectP) {
-			return failsMore
+		if test.failsMore(all, finalP) && test.failsMore(test.withoutWorst(all, ignored), confirmingP) {
+			return test.code
 		}
-		// In the last step, the rest has too few tries to show at once that an excess is no chance.
-		hasExcess := c.total.rest.count > 0 && test.counted(c.total).excess() >= test.minExcess
-		if hasExcess && test.failsMore(c.total.plus(groups{rest: earlierRest}), suspectP) {
-			return failsMore
-		}
-	}
-
-	slowOverall := len(c.windows) > 0 && c.totalLatencies.isSlowAt(median)
-	if c.slowInARow > 0 || slowOverall {
-		return "it has been slower than the rest"
 	}
 	return ""
+}
+
+// withoutWorst returns the windows without the n in which the canary did worst.
+func (t failureTest) withoutWorst(all windows, n int) windows {
+	worstFirst := func(a, b sides) int { return cmp.Compare(b.excess(t.counted), a.excess(t.counted)) }
+	return slices.SortedFunc(slices.Values(all), worstFirst)[min(n, len(all)):]
+}
+
+// slowness returns a code and the latencies behind it if the canary keeps being slower than the baseline.
+func (c *comparison) slowness() (registry.RolloutReasonCode, *latencies) {
+	if c.slowInARow < slowWindows {
+		return "", nil
+	}
+	return c.lastLatencies.slowness(), &c.lastLatencies
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// pollInterval is how often the leader looks for new rollouts, and for their first instances.
+// pollInterval is how often the leader looks for new rollouts.
 const pollInterval = 500 * time.Millisecond
 
 // Config has what a [Controller] needs of its node.
@@ -27,7 +27,7 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-// Controller runs the active rollouts while its node is the leader. It must observe the state
+// Controller judges the running rollouts while its node is the leader. It must observe the state
 // machine. All methods are safe for concurrent use.
 type Controller struct {
 	config Config
@@ -39,10 +39,9 @@ type Controller struct {
 // run is the work of one leader on one rollout.
 type run struct {
 	service string
+	version string
 	id      uint64
 	term    uint64
-	rate    callRate // only for the goroutine of the run
-	warning string   // likewise
 
 	// The mutex of the controller guards these fields.
 	crashes  crashDetector
@@ -64,7 +63,7 @@ func (c *Controller) Run(ctx context.Context) {
 			continue
 		}
 		for p := range c.config.State().Policies() {
-			if !p.Rollout.Active() {
+			if p.Rollouts.Running() == nil {
 				continue
 			}
 			if r := c.addRun(p, term); r != nil {
@@ -78,16 +77,19 @@ func (c *Controller) Run(ctx context.Context) {
 func (c *Controller) addRun(p *registry.Policy, term uint64) *run {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if r := c.runs[p.Service]; r != nil && r.isFor(p.Rollout, term) {
+	if r := c.runs[p.Service]; r != nil && r.isFor(p, term) {
 		return nil
 	}
-	r := &run{service: p.Service, id: p.Rollout.ID, term: term, crashes: newCrashDetector()}
+	canary := p.Rollouts.Running()
+	r := &run{service: p.Service, version: canary.Version, id: canary.ID, term: term, crashes: newCrashDetector()}
 	c.runs[p.Service] = r
 	return r
 }
 
-func (r *run) isFor(rollout *registry.Rollout, term uint64) bool {
-	return rollout.ID == r.id && term == r.term
+// isFor reports whether the run is for the running rollout of a policy, which can be nil.
+func (r *run) isFor(p *registry.Policy, term uint64) bool {
+	canary := p.KnownRollouts().Running()
+	return canary != nil && canary.ID == r.id && term == r.term
 }
 
 func (c *Controller) removeRun(r *run) {
@@ -98,115 +100,46 @@ func (c *Controller) removeRun(r *run) {
 	}
 }
 
-// policyOf returns the present policy of a run's service, or nil if the run is over.
-func (c *Controller) policyOf(r *run) *registry.Policy {
-	p := c.config.State().Policy(r.service)
-	if !p.LatestRollout().Active() || !r.isFor(p.Rollout, c.config.LeaderTerm()) {
-		return nil
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.runs[r.service] != r {
-		return nil
-	}
-	return p
-}
-
 // lead returns when the rollout, the term or ctx has ended.
 func (c *Controller) lead(ctx context.Context, r *run) {
 	defer c.removeRun(r)
-	for ctx.Err() == nil {
-		p := c.policyOf(r)
-		switch {
-		case p == nil:
-			return
-		case p.Rollout.State == registry.RolloutWaiting:
-			c.lookForInstance(ctx, r, p)
-		default:
-			c.runStep(ctx, r, p)
-		}
-	}
-}
-
-func (c *Controller) lookForInstance(ctx context.Context, r *run, p *registry.Policy) {
-	c.takeCrashes(r) // Crashes count only once the version gets calls.
-	d := decideWaiting(p.Rollout, c.config.State().Versions(r.service), ageOf(p.Rollout))
-	if d.action == fsm.Wait {
-		c.publish(r, progress{ID: r.id}, d.waitingFor)
-	} else if c.commit(ctx, p, d, progress{}) {
-		return
-	}
-	concurrent.Sleep(ctx, pollInterval)
-}
-
-// runStep returns when the step of a policy, the run or ctx has ended.
-func (c *Controller) runStep(ctx context.Context, r *run, first *registry.Policy) {
-	s := newStep(first)
+	var j judge
 	counters := c.config.Calls.NewReader()
-	c.publish(r, r.progressOf(s), s.waitingFor())
-
 	for concurrent.Sleep(ctx, readInterval) {
-		p := c.policyOf(r)
-		if p == nil || p.Rollout.Step != first.Rollout.Step {
+		// The policy with the index r.id is the first one that has this canary.
+		increases := counters.Tries(ctx, r.service, r.id)
+		state := c.config.State()
+		p := state.Policy(r.service)
+		if !r.isFor(p, c.config.LeaderTerm()) {
 			return
 		}
 
-		// The policy can change during a step, for example if another version gets 0.
-		s.comparison.share = canaryShare(p)
-		s.shareOfGroups = p.ManualSplit().Rest()
-		next := new(reading)
-		next.addTries(p, counters.Tries(ctx, r.service, first.ModifyIndex, p.ModifyIndex))
-		next.addInstances(p, c.config.State().Versions(r.service), c.takeCrashes(r))
-		s.add(next)
-		r.rate.add(next)
+		var next reading
+		next.addTries(p.Rollouts, increases)
+		next.addInstances(p.Rollouts, state.Versions(r.service), c.takeCrashes(r))
+		j.duration = p.RolloutDuration()
+		j.add(next)
+		c.publish(r, j.progress())
 
-		age := ageOf(p.Rollout)
-		r.warning = s.warning(r.rate, age)
-		if d := s.decide(age); d.action == fsm.Wait {
-			c.publish(r, r.progressOf(s), d.waitingFor)
-		} else if c.commit(ctx, p, d, r.progressOf(s)) {
-			return
+		if v := j.decide(); v.state != "" {
+			c.commit(ctx, r, v)
+		} else if p.Rollouts.Running().Cap > 0 && j.elapsed >= j.firstStep() {
+			c.commit(ctx, r, verdict{state: registry.RolloutRunning})
 		}
 	}
 }
 
-func (r *run) progressOf(s *step) progress {
-	canary, rest := s.figures()
-	return progress{ID: r.id, Step: s.rollout.Step, Canary: canary, Rest: rest, Warning: r.warning}
-}
-
-// ageOf uses the wall clock, so that elections do not extend a rollout.
-func ageOf(r *registry.Rollout) time.Duration { return time.Since(r.StartedAt.Time()) }
-
-// publish sets what [AddProgress] gets.
-func (c *Controller) publish(r *run, seen progress, waitingFor string) {
-	seen.WaitingFor = waitingFor
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	r.progress = seen
-}
-
-// commit writes a decision to the log, and reports whether that has succeeded.
-func (c *Controller) commit(ctx context.Context, p *registry.Policy, d decision, seen progress) bool {
+// commit writes a decision to the log. If that fails, the next reading decides again.
+func (c *Controller) commit(ctx context.Context, r *run, v verdict) {
 	ctx, cancel := context.WithTimeout(ctx, readInterval)
 	defer cancel()
-	result, err := c.config.Propose(ctx, fsm.DecideRollout{
-		Service:     p.Service,
-		PolicyIndex: p.ModifyIndex,
-		Action:      d.action,
-		Reason:      d.reason,
-		Canary:      seen.Canary,
-		Rest:        seen.Rest,
-	})
-	if err != nil { // The next reading decides again.
-		c.config.Logger.Info("a decision about a rollout was not committed", "service", p.Service, "error", err)
-		return false
+	_, err := c.config.Propose(ctx, fsm.DecideRollout{Service: r.service, ID: r.id, State: v.state, Reason: v.reason})
+	log := c.config.Logger.With("service", r.service, "version", r.version)
+	if err != nil {
+		log.InfoContext(ctx, "a decision about a rollout was not committed", "error", err)
+	} else if v.state != registry.RolloutRunning {
+		log.InfoContext(ctx, "a rollout has ended", "state", v.state, "reason", v.reason.Code)
 	}
-	if next := result.Policy.Rollout; !next.Active() {
-		c.config.Logger.Info("a rollout has ended",
-			"service", p.Service, "version", next.Version, "state", next.State, "reason", next.Reason.Code)
-	}
-	return true
 }
 
 func (c *Controller) takeCrashes(r *run) map[string]bool {
@@ -229,9 +162,5 @@ func (c *Controller) Applied(changes iter.Seq[operation.Change]) {
 	}
 }
 
-// Replaced implements [fsm.Observer]. The rollouts of a restored state repeat their steps.
-func (c *Controller) Replaced(*catalog.State) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	clear(c.runs)
-}
+// Replaced implements [fsm.Observer]. A restore ends all rollouts, which their runs notice by themselves.
+func (*Controller) Replaced(*catalog.State) {}

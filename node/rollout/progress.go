@@ -13,15 +13,27 @@ import (
 // The request of callProgress is the name of a service.
 const callProgress rpc.Method[string, progress] = "rollout-progress"
 
-// progress is what the leader knows about a step beyond the replicated record.
+// progress is what the leader knows about a rollout beyond the replicated record.
 type progress struct {
-	ID   uint64 `json:"id"` // of the rollout; 0 if the leader knows nothing yet
-	Step int    `json:"step"`
+	ID uint64 `json:"id"` // of the rollout; 0 if the leader knows nothing yet
 
-	Canary     registry.RolloutFigures `json:"canary"`
-	Rest       registry.RolloutFigures `json:"rest"`
-	WaitingFor string                  `json:"waiting_for"`
-	Warning    string                  `json:"warning"`
+	Elapsed         registry.Duration       `json:"elapsed"`
+	Canary          registry.RolloutFigures `json:"canary"`
+	Baseline        registry.RolloutFigures `json:"baseline"`
+	BaselineFailing bool                    `json:"baseline_failing"`
+}
+
+func (j *judge) progress() progress {
+	p := progress{Elapsed: registry.Duration(j.elapsed), BaselineFailing: j.baselineFailing && j.outage.readings > 1}
+	p.Canary, p.Baseline = j.figures(j.total, &j.latencies)
+	return p
+}
+
+func (c *Controller) publish(r *run, p progress) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r.progress = p
+	r.progress.ID = r.id
 }
 
 // HandleCalls sets the handler for [AddProgress].
@@ -36,46 +48,30 @@ func (c *Controller) HandleCalls(s rpc.Server) {
 	})
 }
 
-// AddProgress asks the leader about the present step of an active rollout, for at most a second.
-// Without a response, the figures stay those of the earlier steps.
+// quietTime is how long a rollout must have run without a reported call to get a warning.
+const quietTime = registry.Duration(20 * time.Second)
+
+// AddProgress asks the leader about a running rollout, for at most a second. It fills r.Progress, and
+// sets r.Warning unless there is one already.
 func AddProgress(ctx context.Context, callLeader rpc.Sender, r *api.Rollout) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	p, err := callProgress.Send(ctx, callLeader, r.Service)
-	if err != nil {
-		r.WaitingFor = "a response from the leader"
-		return
+	if p.ID != r.ID {
+		p = progress{}
 	}
-	if p.ID == r.ID && p.Step == r.Step {
-		r.Canary = p.Canary
-		r.Rest = p.Rest
-		r.WaitingFor = p.WaitingFor
-		r.Warning = cmp.Or(r.Warning, p.Warning)
+	r.Progress.Elapsed = p.Elapsed
+	r.Progress.Canary = p.Canary
+	r.Progress.Baseline = p.Baseline
+
+	var warning string
+	switch {
+	case err != nil:
+		warning = "the leader does not respond, so the progress is unknown"
+	case p.BaselineFailing:
+		warning = "the baseline fails most of its calls"
+	case p.Elapsed >= quietTime && p.Canary.Calls+p.Baseline.Calls == 0:
+		warning = "no traffic was reported; only requests through the SDK, the proxy or an ingress port are compared"
 	}
-}
-
-// figures returns the figures of the whole rollout, in the form of the record.
-func (s *step) figures() (canary, rest registry.RolloutFigures) {
-	c := &s.comparison
-	canary = addToFigures(s.rollout.Canary, c.total.canary, &c.totalLatencies.canary)
-	canary.Crashes = s.canaryCrashes
-	rest = addToFigures(s.rollout.Rest, c.total.rest, &c.totalLatencies.rest)
-	rest.Crashes = s.restCrashes
-	return canary, rest
-}
-
-func addToFigures(earlier registry.RolloutFigures, t tries, latencies *histogram) registry.RolloutFigures {
-	f := triesOf(earlier).plus(t).figures()
-	f.Median = cmp.Or(latencies.quantile(median), earlier.Median)
-	f.P90 = cmp.Or(latencies.quantile(p90), earlier.P90)
-	return f
-}
-
-func triesOf(f registry.RolloutFigures) tries {
-	return tries{
-		count:        float64(f.Calls),
-		successful:   float64(f.Successful),
-		failed:       float64(f.Failed),
-		clientErrors: float64(f.ClientErrors),
-	}
+	r.Warning = cmp.Or(r.Warning, warning)
 }

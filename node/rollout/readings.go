@@ -14,61 +14,65 @@ import (
 // readInterval is also how often callers report a service during its rollout.
 const readInterval = callreport.MinReportInterval
 
-// reading is what has happened in one [readInterval]. It leaves out the other versions that the
-// split lists, because the rollout does not replace them.
+// reading is what has happened in one [readInterval]. It leaves out the rejected versions.
 type reading struct {
-	tries     groups
+	tries     sides
 	latencies latencies
 
-	healthyCanaries, healthyRest int // instances, at the end of the interval
-	canaryCrashed, restCrashed   bool
+	// At the end of the interval: whether each side has a healthy instance, and the canary's share in percent.
+	canaryHealthy, baselineHealthy bool
+	share                          float64
+
+	canaryCrashed, baselineCrashed bool
 }
 
 // addInstances adds the health of the versions, and which of them have crashed.
-func (r *reading) addInstances(p *registry.Policy, versions catalog.Versions, crashed map[string]bool) {
-	r.healthyCanaries = versions[p.Rollout.Version].Healthy
-	r.canaryCrashed = crashed[p.Rollout.Version]
-	for version, count := range versions {
-		if !p.Split.Lists(version) {
-			r.healthyRest += count.Healthy
-		}
-	}
+func (r *reading) addInstances(rollouts registry.Rollouts, versions catalog.Versions, crashed map[string]bool) {
+	canary := rollouts.Running().Version
+	r.canaryHealthy = versions[canary].Healthy > 0
+	r.baselineHealthy = versions.Baseline(rollouts).Healthy > 0
+	r.share = versions.CanaryShare(rollouts)
+	r.canaryCrashed = crashed[canary]
 	for version := range crashed {
-		if !p.Split.Lists(version) {
-			r.restCrashed = true
-		}
+		r.baselineCrashed = r.baselineCrashed || rollouts.InBaseline(version)
 	}
 }
 
-// addTries adds new tries to the group of their version.
-func (r *reading) addTries(p *registry.Policy, increases []calls.Increase) {
+// addTries adds new tries to the side of their version.
+func (r *reading) addTries(rollouts registry.Rollouts, increases []calls.Increase) {
 	for _, increase := range increases {
 		switch {
 		case increase.Result == api.ResultNoInstance: // It has no version.
-		case increase.Version == p.Rollout.Version:
-			addToGroup(&r.tries.canary, &r.latencies.canary, increase)
-		case !p.Split.Lists(increase.Version):
-			addToGroup(&r.tries.rest, &r.latencies.rest, increase)
+		case rollouts.IsCanary(increase.Version):
+			addToSide(&r.tries.canary, &r.latencies.canary, increase)
+		case rollouts.InBaseline(increase.Version):
+			addToSide(&r.tries.baseline, &r.latencies.baseline, increase)
 		}
 	}
 }
 
-func addToGroup(t *tries, latencies *histogram, increase calls.Increase) {
-	t.count += float64(increase.Count)
-	t.failed += float64(increase.Failed)
-	if increase.Result == api.ResultSuccess {
-		t.successful += float64(increase.Count)
+func addToSide(t *tries, latencies *histogram, increase calls.Increase) {
+	var h histogram
+	for bucket, count := range increase.Latencies {
+		h[bucket] = float64(count)
 	}
-	if increase.Result == api.ResultClientError {
-		t.clientErrors += float64(increase.Count)
+	count := float64(increase.Count)
+	stalled := min(h.above(registry.Duration(callreport.StallTime)), count)
+	t.count += count
+	t.stalled += stalled
+	switch {
+	case increase.Result == api.ResultSuccess:
+		t.successful += count - stalled
+	case increase.Result == api.ResultClientError:
+		t.clientErrors += count - stalled
+	case increase.Result.Failed():
+		t.failed += count - stalled
 	}
 
 	// Errors are fast, so they would make a working version look slow. Canceled tries count, because
 	// hedged tries would otherwise hide a slow version.
 	if increase.Result == api.ResultSuccess || increase.Result == api.ResultCanceled {
-		for bucket, count := range increase.Latencies {
-			latencies[bucket] += float64(count)
-		}
+		latencies.add(&h)
 	}
 }
 

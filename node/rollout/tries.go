@@ -8,11 +8,12 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// tries counts the first tries of the calls to a group.
+// tries counts the first tries of the calls to one side.
 type tries struct {
 	count        float64 // includes canceled tries, which are in no other field
 	successful   float64
 	failed       float64
+	stalled      float64 // without response headers for [callreport.StallTime]
 	clientErrors float64 // with a status such as 404
 }
 
@@ -20,58 +21,65 @@ func (t tries) plus(other tries) tries {
 	t.count += other.count
 	t.successful += other.successful
 	t.failed += other.failed
+	t.stalled += other.stalled
 	t.clientErrors += other.clientErrors
 	return t
 }
 
-func (t tries) figures() registry.RolloutFigures {
-	return registry.RolloutFigures{
-		Calls:        uint64(t.count),
-		Successful:   uint64(t.successful),
-		Failed:       uint64(t.failed),
-		ClientErrors: uint64(t.clientErrors),
+// failures and errors return the tries that count against a side in a comparison.
+func (t tries) failures() float64 { return t.failed + t.stalled }
+func (t tries) errors() float64   { return t.failures() + t.clientErrors }
+
+// failsMost judges one side alone. So it does not count stalled tries, which may be long polls.
+func (t tries) failsMost() bool { return t.failed > t.count/2 }
+
+// sides has the tries of both sides in the same time.
+type sides struct{ canary, baseline tries }
+
+func (s sides) plus(other sides) sides {
+	return sides{canary: s.canary.plus(other.canary), baseline: s.baseline.plus(other.baseline)}
+}
+
+func (s sides) count() float64 { return s.canary.count + s.baseline.count }
+
+// excess returns by how much the counted part of the canary's tries exceeds the baseline's, from -1 to 1.
+func (s sides) excess(counted func(tries) float64) float64 {
+	return counted(s.canary)/max(s.canary.count, 1) - counted(s.baseline)/max(s.baseline.count, 1)
+}
+
+// windows has the tries of several periods.
+type windows []sides
+
+func (w windows) sum() (sum sides) {
+	for _, window := range w {
+		sum = sum.plus(window)
 	}
+	return sum
 }
 
-func (t tries) failedShare() float64 { return t.failed / max(t.count, 1) }
-
-// groups has the tries of both groups in the same time.
-type groups struct{ canary, rest tries }
-
-func (g groups) plus(other groups) groups {
-	return groups{canary: g.canary.plus(other.canary), rest: g.rest.plus(other.rest)}
-}
-
-func (g groups) count() float64 { return g.canary.count + g.rest.count }
-
-// swapped lets the tests ask whether the rest is worse than the canary.
-func (g groups) swapped() groups { return groups{canary: g.rest, rest: g.canary} }
-
-// withClientErrors counts the responses with 4xx as failures too.
-func (g groups) withClientErrors() groups {
-	g.canary.failed += g.canary.clientErrors
-	g.rest.failed += g.rest.clientErrors
-	return g
-}
-
-// excess returns by how much the canary's share of failures exceeds the rest's, from -1 to 1.
-func (g groups) excess() float64 { return g.canary.failedShare() - g.rest.failedShare() }
-
-// failsMore reports whether the excess is at least minExcess, and has a p-value below maxP. If both
-// groups were equally good, the canary's part of all failures would be binomial, with its share of
-// the tries (Przyborowski and Wilenski, 1940).
-func (g groups) failsMore(minExcess, maxP float64) bool {
-	hasExcess := g.excess() > 0 && g.excess() >= minExcess
-	if !hasExcess || g.rest.count == 0 {
+// failsMore reports whether the canary's excess is at least t.minExcess, and has a p-value below maxP.
+//
+// If both sides were equally good, the canary's part of the failures in a window would be binomial, with
+// its part of the tries (Przyborowski and Wilenski, 1940). For the sum of all windows, the binomial with
+// the same mean is a conservative bound (Hoeffding, 1956). The excess is the average of the windows, with
+// the weights of Mantel and Haenszel (1959).
+func (t failureTest) failsMore(all windows, maxP float64) bool {
+	var observed, expected, allFailed, weight float64
+	for _, w := range all {
+		if w.canary.count == 0 || w.baseline.count == 0 {
+			continue
+		}
+		canaryPart := w.canary.count / w.count()
+		failed := t.counted(w.canary) + t.counted(w.baseline)
+		observed += t.counted(w.canary)
+		expected += canaryPart * failed
+		allFailed += failed
+		weight += canaryPart * w.baseline.count
+	}
+	if observed <= expected || (observed-expected)/weight < t.minExcess {
 		return false
 	}
-	allFailed := g.canary.failed + g.rest.failed
-	return binomialTail(g.canary.failed, allFailed, g.canary.count/g.count()) < maxP
-}
-
-// reason returns the reason for a verdict that follows from these tries.
-func (g groups) reason(code registry.RolloutReasonCode) registry.RolloutReason {
-	return registry.RolloutReason{Code: code, Canary: g.canary.figures(), Rest: g.rest.figures()}
+	return binomialTail(observed, allFailed, expected/allFailed) < maxP
 }
 
 // binomialTail returns the probability of at least k hits in n trials that each hit with the
@@ -105,12 +113,26 @@ const (
 	p90    = 0.9
 )
 
+func (h *histogram) add(other *histogram) {
+	for bucket, count := range other {
+		h[bucket] += count
+	}
+}
+
+// above returns the number of tries in the buckets above that of a latency.
+func (h *histogram) above(latency registry.Duration) (sum float64) {
+	for _, count := range h[callreport.BucketOf(time.Duration(latency))+1:] {
+		sum += count
+	}
+	return sum
+}
+
+func (h *histogram) count() float64 { return h[0] + h.above(0) }
+
 // quantile returns the latency that a share of the tries does not exceed, or 0 if there are none.
 func (h *histogram) quantile(share float64) registry.Duration {
-	var all, below float64
-	for _, count := range h {
-		all += count
-	}
+	var below float64
+	all := h.count()
 	for bucket, count := range h {
 		below += count
 		if below > 0 && below >= share*all {
@@ -120,17 +142,15 @@ func (h *histogram) quantile(share float64) registry.Duration {
 	return 0
 }
 
-// latencies has the latencies of both groups in the same time.
-type latencies struct{ canary, rest histogram }
+// latencies has the latencies of both sides in the same time.
+type latencies struct{ canary, baseline histogram }
 
 func (l *latencies) add(other *latencies) {
-	for bucket := range l.canary {
-		l.canary[bucket] += other.canary[bucket]
-		l.rest[bucket] += other.rest[bucket]
-	}
+	l.canary.add(&other.canary)
+	l.baseline.add(&other.baseline)
 }
 
-// The canary is slow if it takes more than slowFactor times as long as the rest, and at least
+// The canary is slow if it takes more than slowFactor times as long as the baseline, and at least
 // minSlowdown more.
 const (
 	slowFactor  = 2
@@ -139,24 +159,32 @@ const (
 
 func (l *latencies) isSlowAt(quantile float64) bool {
 	canary := l.canary.quantile(quantile)
-	rest := l.rest.quantile(quantile)
-	if rest == 0 {
-		return false
-	}
-	return canary > slowFactor*rest && canary >= rest+minSlowdown
+	baseline := l.baseline.quantile(quantile)
+	return baseline > 0 && canary > slowFactor*baseline && canary >= baseline+minSlowdown
 }
 
-// slowness says how the canary is slower than the rest. Otherwise the reason has no code.
-func (l *latencies) slowness() (reason registry.RolloutReason) {
+// slowness says how the canary is slower than the baseline, or returns "".
+func (l *latencies) slowness() registry.RolloutReasonCode {
 	switch {
 	case l.isSlowAt(median):
-		reason.Code = registry.VerdictSlowMedian
+		return registry.VerdictSlowMedian
 	case l.isSlowAt(p90):
-		reason.Code = registry.VerdictSlowP90
-	default:
-		return reason
+		return registry.VerdictSlowP90
 	}
-	reason.Canary = registry.RolloutFigures{Median: l.canary.quantile(median), P90: l.canary.quantile(p90)}
-	reason.Rest = registry.RolloutFigures{Median: l.rest.quantile(median), P90: l.rest.quantile(p90)}
-	return reason
+	return ""
+}
+
+// hasSlowMedian is for a single comparison. If about half of the calls go to slow routes, chance decides
+// whether a median is one of them. So the canary must also have significantly more slow tries.
+func (l *latencies) hasSlowMedian() bool {
+	if min(l.canary.count(), l.baseline.count()) < minSuccesses || !l.isSlowAt(median) {
+		return false
+	}
+	limit := slowFactor * l.baseline.quantile(median)
+	slowTries := sides{
+		canary:   tries{count: l.canary.count(), failed: l.canary.above(limit)},
+		baseline: tries{count: l.baseline.count(), failed: l.baseline.above(limit)},
+	}
+	const minExcess = 0.25
+	return failureTest{counted: tries.failures, minExcess: minExcess}.failsMore(windows{slowTries}, confirmingP)
 }

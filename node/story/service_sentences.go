@@ -90,6 +90,10 @@ func describePolicyChange(c history.FieldChange) string {
 		return c.Key + " was added to the allowed callers"
 	case c.Field == history.FieldAllow:
 		return c.Key + " was removed from the allowed callers"
+	case c.Field == history.FieldAutoRollout && c.New == nil:
+		return "automatic rollouts were disabled"
+	case c.Field == history.FieldAutoRollout && c.Old == nil:
+		return "automatic rollouts were enabled, with a duration of " + valueWords(c.New)
 	case c.New == nil:
 		return fmt.Sprintf("the %s was removed", fieldWords(c))
 	case c.Old == nil:
@@ -130,6 +134,7 @@ var fieldNames = map[history.Field]string{
 	history.FieldStickyCookie:    "sticky cookie",
 	history.FieldPinHeader:       "pin header",
 	history.FieldTryTimeout:      "try timeout",
+	history.FieldAutoRollout:     "duration of rollouts",
 	history.FieldRetries:         "number of retries",
 	history.FieldSplit:           "share of version",
 }

@@ -87,7 +87,6 @@ func Tell(records []history.Record, period Period, limit int) api.HistoryEventLi
 // eventsOf returns the events that overlap a period, in no particular order.
 func eventsOf(records []history.Record, period Period) (events []event) {
 	instances := newGrouper()
-	var rollouts []*history.RolloutChange
 	var incidents []*history.IncidentChange
 	var failovers []*history.Failover
 	for _, r := range records {
@@ -104,7 +103,7 @@ func eventsOf(records []history.Record, period Period) (events []event) {
 			}
 		case *history.RolloutChange:
 			if isWithin {
-				rollouts = append(rollouts, r)
+				events = append(events, rolloutEvent(r))
 			}
 			if r.Stage.IsVerdict() {
 				instances.closeGroups(r.Service)
@@ -124,8 +123,7 @@ func eventsOf(records []history.Record, period Period) (events []event) {
 	for _, g := range groups {
 		events = append(events, g.event())
 	}
-	return slices.Concat(events, machines,
-		rolloutEvents(rollouts), incidentEvents(incidents, period), failoverEvents(failovers, period))
+	return slices.Concat(events, machines, incidentEvents(incidents, period), failoverEvents(failovers, period))
 }
 
 // failoverEvents returns an event for each failover that overlaps a period.

@@ -36,7 +36,7 @@ func apiTransition(r history.Record) api.Transition {
 		t.Policy = &api.PolicyChange{Deleted: r.Deleted, Changes: apiFieldChanges(r.Changes)}
 	case *history.RolloutChange:
 		t.Kind = api.TransitionRollout
-		t.Rollout = &api.RolloutChange{Version: r.Version, Stage: r.Stage.String(), Share: r.Share, Reason: r.Reason}
+		t.Rollout = &api.RolloutChange{Version: r.Version, Stage: r.Stage.String(), Reason: r.Reason}
 	case *history.IncidentChange:
 		t.Kind = api.TransitionIncident
 		t.Incident = apiIncident(&r.Incident)

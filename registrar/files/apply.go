@@ -112,9 +112,9 @@ func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client, o O
 		old := response.Body
 		next := p.Policy
 		// A file without a split keeps the current one, so that a run from Git does not undo
-		// 'muster split'. The nodes keep the access rules and the rollout in the same way.
+		// 'muster split'. The nodes keep the access rules and auto_rollout in the same way.
 		if next.Split == nil {
-			next.Split = old.ManualSplit()
+			next.Split = old.Split
 		}
 		stored := registry.Revision{}.SetPolicy(&old, next)
 		if stored == &old {

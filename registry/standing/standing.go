@@ -16,23 +16,20 @@ type Standing int
 
 // The standings.
 const (
-	HasShare Standing = iota
-	IsCanary
-	HasNoShare
-	IsRejected
+	HasShare   Standing = iota
+	IsCapped            // the canary in the first step of its rollout
+	HasNoShare          // rejected, or at 0 in a manual split
 )
 
 // Of returns the standing of a version. The policy may be nil.
 func Of(policy *registry.Policy, version string) Standing {
 	switch {
-	case policy == nil || len(policy.Split) == 0:
+	case policy == nil:
 		return HasShare
-	case policy.Rollout.IsRejected(version):
-		return IsRejected
-	case policy.Split.Share(version) == 0:
+	case policy.Rollouts.IsRejected(version), policy.Split.Share(version) == 0:
 		return HasNoShare
-	case policy.Rollout.IsCanary(version):
-		return IsCanary
+	case policy.Rollouts.IsCanary(version) && policy.Rollouts.Running().Cap > 0:
+		return IsCapped
 	default:
 		return HasShare
 	}
@@ -41,7 +38,7 @@ func Of(policy *registry.Policy, version string) Standing {
 // BestHealthy returns the best standing of the instances that are healthy and not in maintenance, or
 // the worst standing if there are none.
 func BestHealthy(policy *registry.Policy, instances iter.Seq[*registry.Instance]) Standing {
-	best := IsRejected
+	best := HasNoShare
 	for i := range instances {
 		if i.Discoverable() {
 			best = min(best, Of(policy, i.Version()))

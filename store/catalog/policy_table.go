@@ -2,7 +2,6 @@ package catalog
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"iter"
 
@@ -101,7 +100,7 @@ func (t policyTable) Segments() iter.Seq[table.Segment] {
 
 // AddPolicy adds a record of [PolicyTable].
 func (l *Loader) AddPolicy(key, value []byte) error {
-	const maxRecordBytes = 5 * registry.MaxPolicyBytes // with the access rules and the rollout
+	const maxRecordBytes = 10 * registry.MaxPolicyBytes // with the access rules and the rollouts
 	if len(value) > maxRecordBytes {
 		return fmt.Errorf("the policy of %q is too large", key)
 	}
@@ -120,31 +119,10 @@ func (l *Loader) AddPolicy(key, value []byte) error {
 	return l.txn.storePolicy(p.Service, p)
 }
 
-// validateStoredPolicy checks a policy of a backup.
+// validateStoredPolicy checks a policy of a backup. It ignores the rollouts, which a restore drops.
 func validateStoredPolicy(p *registry.Policy) error {
 	if err := p.Validate(); err != nil {
 		return err
 	}
-	if p.Rollout != nil {
-		if err := validateStoredRollout(p); err != nil {
-			return fmt.Errorf("its rollout: %w", err)
-		}
-	}
 	return validateTime("split_since", p.SplitSince)
-}
-
-func validateStoredRollout(p *registry.Policy) error {
-	r := p.Rollout
-	if err := r.Validate(); err != nil {
-		return err
-	}
-	for version, share := range r.Shares() {
-		if !p.Split.Lists(version) || p.Split[version] != share {
-			return errors.New("the split lacks its shares")
-		}
-	}
-	if err := validateTime("started_at", r.StartedAt); err != nil {
-		return err
-	}
-	return validateTime("since", r.Since)
 }

@@ -6,15 +6,18 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/sitecopy"
 )
 
-// Versions has an entry for each version of a service with registered instances.
+// Versions has an entry for each version of a service with registered instances. It leaves out the
+// copies from other sites.
 type Versions map[string]VersionCount
 
 // VersionCount counts the instances of one version.
 type VersionCount struct {
 	Running int // with any status, unless the lease has expired
 	Healthy int // see [registry.Instance.Discoverable]
+	Weight  int // the total of the healthy instances
 }
 
 // Running returns the sorted versions that have a running instance.
@@ -23,26 +26,40 @@ func (v Versions) Running() []string {
 	return slices.DeleteFunc(all, func(version string) bool { return v[version].Running == 0 })
 }
 
+// Baseline returns the sum of the versions that belong to the baseline.
+func (v Versions) Baseline(rollouts registry.Rollouts) (sum VersionCount) {
+	for version, count := range v {
+		if rollouts.InBaseline(version) {
+			sum.Running += count.Running
+			sum.Healthy += count.Healthy
+			sum.Weight += count.Weight
+		}
+	}
+	return sum
+}
+
+// CanaryShare returns the share of the calls that the canary gets, in percent, or 0 if there is none.
+func (v Versions) CanaryShare(rollouts registry.Rollouts) float64 {
+	canary := rollouts.Running()
+	if canary == nil {
+		return 0
+	}
+	return canary.Share(v[canary.Version].Weight, v.Baseline(rollouts).Weight)
+}
+
 // Versions counts the instances of a service, which need not exist.
 func (s *State) Versions(service string) Versions {
 	if found := s.Service(service); found != nil {
-		return countVersions(found.Instances())
+		return found.Versions()
 	}
 	return nil
 }
 
+// Versions counts the instances of the service.
+func (s *Service) Versions() Versions { return countVersions(s.Instances()) }
+
 // Versions is like [State.Versions] for the current state of the transaction.
 func (t *Txn) Versions(service string) Versions { return countVersions(t.instances(service)) }
-
-// Runs reports whether a version has a running instance. It is faster than [Txn.Versions].
-func (t *Txn) Runs(service, version string) bool {
-	for i := range t.instances(service) {
-		if i.Version() == version && !i.Expired {
-			return true
-		}
-	}
-	return false
-}
 
 // instances can't use [Service.Instances], whose cache assumes that the service no longer changes.
 func (t *Txn) instances(service string) iter.Seq[*registry.Instance] {
@@ -56,12 +73,16 @@ func (t *Txn) instances(service string) iter.Seq[*registry.Instance] {
 func countVersions(instances iter.Seq[*registry.Instance]) Versions {
 	versions := Versions{}
 	for i := range instances {
+		if sitecopy.Site(i.ID) != "" {
+			continue
+		}
 		count := versions[i.Version()]
 		if !i.Expired {
 			count.Running++
 		}
 		if i.Discoverable() {
 			count.Healthy++
+			count.Weight += i.Weight
 		}
 		versions[i.Version()] = count
 	}

@@ -2,6 +2,7 @@ package codec
 
 import (
 	"maps"
+	"math"
 	"slices"
 
 	"google.golang.org/protobuf/encoding/protowire"
@@ -39,7 +40,8 @@ func PolicyFields(c *Coder, p *registry.Policy) {
 		Strings(c, 1, "allow", &a.Allow)
 		Bool(c, 2, "enforce", &a.Enforce)
 	})
-	Optional(c, 13, "rollout", &p.Rollout, func(r *registry.Rollout) { rolloutFields(c, r) })
+	Optional(c, 13, "auto_rollout", &p.AutoRollout, func(d *registry.Duration) { Number(c, 1, "value", d) })
+	List(c, 14, "rollouts", (*[]registry.Rollout)(&p.Rollouts), func(r *registry.Rollout) { rolloutFields(c, r) })
 }
 
 // routeFields stores a timeout of 0 as a flag, because a number that is 0 is not written.
@@ -91,5 +93,14 @@ func split(c *Coder, number protowire.Number, s *registry.Split) {
 			*s = registry.Split{}
 		}
 		(*s)[decoded.version] = decoded.percent
+	}
+}
+
+// Percent describes a field with a share in percent, which is stored in hundredths of a percent.
+func Percent(c *Coder, number protowire.Number, name string, share *float64) {
+	hundredths := int(math.Round(*share * 100))
+	Number(c, number, name, &hundredths)
+	if c.decoding {
+		*share = float64(hundredths) / 100
 	}
 }

@@ -50,6 +50,7 @@ const (
 	FieldPinHeader    Field = "pin_header"
 	FieldTimeout      Field = "timeout"
 	FieldTryTimeout   Field = "try_timeout"
+	FieldAutoRollout  Field = "auto_rollout"
 	FieldRetries      Field = "retries"
 	FieldRoutes       Field = "routes"       // has no short form
 	FieldSplit        Field = "split"        // a map by version

@@ -50,9 +50,11 @@ func changedPolicyFields(old, next *registry.Policy) []FieldChange {
 		}
 		return *p.Retries
 	}
+	autoRollout := func(p *registry.Policy) registry.Duration { return registry.Duration(p.RolloutDuration()) }
 
 	var d diff
 	d.compare(FieldEnforce, "", oldAccess.Enforce, nextAccess.Enforce)
+	compareField(&d, FieldAutoRollout, autoRollout(old), autoRollout(next))
 	compareField(&d, FieldStickyHeader, old.Sticky.Header, next.Sticky.Header)
 	compareField(&d, FieldStickyCookie, old.Sticky.Cookie, next.Sticky.Cookie)
 	compareField(&d, FieldPinHeader, old.PinHeader, next.PinHeader)

@@ -18,6 +18,8 @@ const PolicyDrain = 5 * time.Second
 type Service struct {
 	Policy  registry.Policy // without a policy, only its field Service is set
 	Healthy map[string]int  // the number of healthy instances, for each version that has registered ones
+
+	Instances []*registry.Instance // the healthy ones
 }
 
 // readService reads the latest state of a service, which need not exist.
@@ -38,6 +40,7 @@ func readService(ctx context.Context, client *apiclient.Client, name string) (Se
 		healthy := s.Healthy[i.Version()]
 		if i.Discoverable() {
 			healthy++
+			s.Instances = append(s.Instances, i)
 		}
 		s.Healthy[i.Version()] = healthy
 	}

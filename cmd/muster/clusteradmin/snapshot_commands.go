@@ -228,6 +228,11 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 		return err
 	}
 	r := response.Body
+	if len(r.RolloutsDisabled) > 0 {
+		p.Hintf("warning: automatic rollouts are now disabled for %s, so all their versions get calls; "+
+			"run 'muster rollout enable SERVICE' when only good versions are running",
+			strings.Join(r.RolloutsDisabled, ", "))
+	}
 	return p.Print(r, fmt.Sprintf("restored %s of %s from %s (index %d)\n",
 		cli.CountOf(r.Instances, "instance"), cli.CountOf(r.Services, "service"), cli.InputName(path), r.Index))
 }

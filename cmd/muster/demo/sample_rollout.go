@@ -30,13 +30,10 @@ func (s *Samples) StartVersion(ctx context.Context, bad bool) (api.Rollout, erro
 	}
 	defer client.Close()
 
-	number := s.releases + 1 // After an unknown outcome, the next try joins the same rollout.
-	request := api.RolloutRequest{Version: fmt.Sprintf("2.%d.0", 4+number)}
-	request.Steps = []float64{25, 50}
-	request.StepTime = registry.Duration(10 * time.Second)
-	request.MinCalls = 50
-	started, err := apiclient.Do(ctx, client, apiclient.StartRollout(releasedService, request))
-	if err != nil {
+	number := s.releases + 1
+	version := fmt.Sprintf("2.%d.0", 4+number)
+	policy := registry.Policy{Service: releasedService, AutoRollout: new(registry.Duration(40 * time.Second))}
+	if _, err := apiclient.Do(ctx, client, apiclient.SetPolicy(policy, 0)); err != nil && number == 1 {
 		return api.Rollout{}, err
 	}
 	s.releases = number
@@ -44,8 +41,12 @@ func (s *Samples) StartVersion(ctx context.Context, bad bool) (api.Rollout, erro
 	service := s.instancesOf(releasedService)[0].service
 	service.bad = bad
 	service.firstNumber = 10 * number
-	service.versions = slices.Repeat([]string{request.Version}, newInstances)
-	return started.Body, s.startService(ctx, service)
+	service.versions = slices.Repeat([]string{version}, newInstances)
+	if err := s.startService(ctx, service); err != nil {
+		return api.Rollout{}, err
+	}
+	started, err := apiclient.Do(ctx, client, apiclient.GetRollout(releasedService, version))
+	return started.Body, err
 }
 
 // AwaitVerdict shows the progress of a rollout, and returns nil if its version was promoted.

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -37,6 +36,7 @@ confirmed it.
 All fields are optional:
 
   split: {"2.4": 5}            # percent of the calls for each version; see 'muster split'
+  auto_rollout: 4m             # instead of a split; see 'muster rollout enable'
   sticky: {header: X-User}     # or {cookie: session}; calls with the same value go to the same version
   pin_header: Muster-Version   # its value names the version for a call
   timeout: 5s                  # until the response headers, with all tries
@@ -48,7 +48,7 @@ All fields are optional:
 Only an operator changes or deletes access. A file without it keeps the rules. Rules that are enforced outlast
 --delete, and stay enforced until 'muster enforce SERVICE off'.
 
-The shares that 'muster rollout' has set are not in the file, and outlast it. 'muster split' shows them.`,
+A file without auto_rollout keeps its value, and so does --delete. A value of 0 disables automatic rollouts.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),
@@ -83,8 +83,7 @@ func showPolicy(r apiclient.Response[registry.Policy]) string {
 	policy := r.Body.Normalize()
 	policy.Service = ""
 	_ = cli.Encode(&text, cli.FormatYAML, policy) // The policy was decoded from JSON, so it can be encoded.
-	hasOnlyRollout := r.Body.Rollout != nil && strings.TrimSpace(text.String()) == "{}"
-	if hasOnlyRollout { // One can't append fields to {}.
+	if strings.TrimSpace(text.String()) == "{}" { // One can't append fields to {}.
 		return fmt.Sprintf("service: %q\n", r.Body.Service)
 	}
 	return text.String()
@@ -103,10 +102,11 @@ func showPolicies(r apiclient.Response[api.PolicyList]) string {
 			cli.ShowLatency(policy.TryTimeout),
 			retries,
 			strconv.Itoa(len(policy.Routes)),
+			cli.ShowLatency(registry.Duration(policy.RolloutDuration())),
 			policy.Split.String(),
 		})
 	}
-	return cli.Table([]string{"SERVICE", "TIMEOUT", "TRY TIMEOUT", "RETRIES", "ROUTES", "SPLIT"}, rows)
+	return cli.Table([]string{"SERVICE", "TIMEOUT", "TRY TIMEOUT", "RETRIES", "ROUTES", "AUTO ROLLOUT", "SPLIT"}, rows)
 }
 
 func replacePolicy(ctx context.Context, p *cli.Program, service, file string) error {
@@ -120,8 +120,7 @@ func replacePolicy(ctx context.Context, p *cli.Program, service, file string) er
 		}
 		call := apiclient.ReplacePolicy(s.Policy, body, cli.PolicyDrain)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
-			hintReplacedSplit(p, s, r.Body.ManualSplit())
-			hintReadmitted(p, s.Policy.Rollout, r.Body.Split)
+			hintReplacedSplit(p, s, r.Body.Split)
 			p.HintIneffectiveShares(s, r.Body.Split)
 			hintAccess(p, s.Policy.Access, body, r.Body.Access)
 			return fmt.Sprintf("the policy of %s is set (index %d)\n%s",
@@ -155,11 +154,9 @@ func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
 	return p.WithService(ctx, service, func(s cli.Service) error {
 		call := apiclient.DeletePolicy(s.Policy, cli.PolicyDrain)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.DeregisterResponse]) string {
-			if !s.Policy.Rollout.Active() { // An active rollout keeps the whole split.
-				hintReplacedSplit(p, s, nil)
-			}
-			if shares := s.Policy.Rollout.Shares(); len(shares) > 0 && len(s.Healthy) > 0 {
-				p.Hintf("the shares from rollouts stay: %s", shares)
+			hintReplacedSplit(p, s, nil)
+			if s.Policy.RolloutDuration() > 0 {
+				p.Hintf("automatic rollouts stay enabled; 'muster rollout disable %s' turns them off", service)
 			}
 			if s.Policy.Access != nil {
 				hintDeletedAccess(ctx, p, service, s.Policy.Access)
@@ -171,22 +168,12 @@ func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
 }
 
 func hintReplacedSplit(p *cli.Program, before cli.Service, now registry.Split) {
-	old := before.Policy.ManualSplit()
+	old := before.Policy.Split
 	switch {
 	case len(old) > 0 && len(now) == 0:
 		p.Hintf("warning: the split %s is removed, so these versions share the rest", old)
 	case len(old) > 0 && !maps.Equal(old, now): // The file may be from before a rollback.
 		p.Hintf("warning: the split has changed from %s to %s", old, now)
-	}
-}
-
-// hintReadmitted warns if a file gives calls to a version that a rollout had left at 0.
-func hintReadmitted(p *cli.Program, before *registry.Rollout, now registry.Split) {
-	shares := before.Shares()
-	for _, version := range slices.Sorted(maps.Keys(shares)) {
-		if shares[version] == 0 && now[version] > 0 {
-			p.Hintf("warning: a rollout had left version %q at 0, and the file gives it %g%%", version, now[version])
-		}
 	}
 }
 

@@ -106,8 +106,7 @@ func (s *survey) checkSplits() (f findings) {
 	for _, p := range s.policies.Policies {
 		age := time.Since(p.SplitSince.Time())
 		hasShares := p.Split.Rest() < allCalls
-		isUnwatched := hasShares && !p.Rollout.Active()
-		if isUnwatched && age > forgottenAfter {
+		if hasShares && age > forgottenAfter {
 			message := fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours())
 			advice := fmt.Sprintf("Finish the release with 'muster rollout', "+
 				"or change the shares with 'muster split %s'.", p.Service)

@@ -182,7 +182,7 @@ func (s *survey) readPolicies(ctx context.Context) (err error) {
 	}
 	s.released = map[string][]*registry.Instance{}
 	for _, p := range s.policies.Policies {
-		if p.Rollout == nil || p.Rollout.Active() {
+		if len(p.Rollouts) == 0 || p.Rollouts.Running() != nil {
 			continue
 		}
 		found, err := get(ctx, s.client, apiclient.Discover(p.Service, apiclient.Query{}))

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
@@ -17,53 +18,48 @@ const (
 	pollTimeout  = 10 * time.Second
 )
 
-// Follow calls show with the progress of a rollout until it has ended, and returns its last known
-// record. While the cluster is down, it waits for at most the rollout's MaxWait.
-func Follow(
-	ctx context.Context, client *apiclient.Client, r api.Rollout, show func(api.Rollout),
-) (api.Rollout, error) {
-	lastResponse := time.Now()
-	show(r)
-	for r.State.Active() {
+// awaitRollout waits until a version has a rollout, for at most the timeout of the flags.
+func awaitRollout(ctx context.Context, p *cli.Program, service, version string) (api.Rollout, error) {
+	if err := registry.ValidateVersion(version); err != nil {
+		return api.Rollout{}, err
+	}
+	deadline := time.Now().Add(p.Connection.Timeout)
+	for polls := 0; ; polls++ {
+		r, err := cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(service, version))
+		if !errors.Is(err, registry.ErrRolloutNotFound) {
+			return r, err
+		}
+		missing := fmt.Sprintf("healthy instance of %s with the metadata version=%s", service, version)
+		if polls == 0 {
+			p.Hintf("waiting for a %s", missing)
+		}
+		if time.Now().After(deadline) {
+			return r, fmt.Errorf("no %s appeared within %s; see 'muster discover %s --status any', or raise --timeout",
+				missing, registry.Duration(p.Connection.Timeout), service)
+		}
+		concurrent.Sleep(ctx, pollInterval) // After Ctrl-C, the next request fails.
+	}
+}
+
+// Follow calls show with the progress of a rollout until its version has a verdict, and returns the last
+// known record. It waits through an outage of the cluster, because the rollout continues afterwards.
+func Follow(ctx context.Context, client *apiclient.Client, r api.Rollout, show func(api.Rollout)) (api.Rollout, error) {
+	for show(r); r.State == registry.RolloutRunning; show(r) {
 		if !concurrent.Sleep(ctx, pollInterval) {
 			return r, ctx.Err()
 		}
-		latest, err := readRollout(ctx, client, r.Service)
-		if err != nil {
-			isFinal := apiclient.IsCredentialError(err) || errors.Is(err, registry.ErrRolloutNotFound)
-			isOverdue := time.Since(lastResponse) > time.Duration(r.MaxWait)
-			if isFinal || isOverdue || ctx.Err() != nil {
-				return r, err
-			}
-			r.WaitingFor = "the cluster, which does not respond or has no leader"
-			show(r)
-			continue
+		pollCtx, cancel := context.WithTimeout(ctx, pollTimeout)
+		response, err := apiclient.Do(pollCtx, client, apiclient.GetRollout(r.Service, r.Version))
+		cancel()
+		wasForgotten := errors.Is(err, registry.ErrRolloutNotFound) || errors.Is(err, registry.ErrPolicyNotFound)
+		switch {
+		case err == nil:
+			r = response.Body
+		case wasForgotten, apiclient.IsCredentialError(err), ctx.Err() != nil:
+			return r, err
+		default:
+			r.Warning = "the cluster does not respond or has no leader"
 		}
-		if latest.ID != r.ID {
-			return verdictBefore(latest, r)
-		}
-		lastResponse = time.Now()
-		r = latest
-		show(r)
 	}
-	return r, nil
-}
-
-func readRollout(ctx context.Context, client *apiclient.Client, service string) (api.Rollout, error) {
-	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
-	defer cancel()
-	response, err := apiclient.Do(ctx, client, apiclient.GetRollout(service))
-	return response.Body, err
-}
-
-// verdictBefore returns the verdict of a rollout whose record the latest one has replaced.
-func verdictBefore(latest, r api.Rollout) (api.Rollout, error) {
-	text := fmt.Sprintf("the rollout of %s has begun since; see 'muster why %s'", latest.Version, r.Service)
-	if latest.PreviousID != r.ID {
-		return r, errors.New(text)
-	}
-	r.State = latest.PreviousState
-	r.Message = text
-	r.WaitingFor = ""
 	return r, nil
 }

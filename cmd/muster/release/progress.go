@@ -2,9 +2,7 @@ package release
 
 import (
 	"fmt"
-	"math"
 	"os"
-	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -37,11 +35,10 @@ func newDisplay(p *cli.Program) func(api.Rollout) {
 func updateInPlace(terminal *os.File) func(api.Rollout) {
 	var shown string
 	return func(r api.Rollout) {
-		text := paragraph(headline(r)) + showFigures(r)
-		if r.WaitingFor != "" {
-			text += paragraph("waiting for " + r.WaitingFor)
+		text := showFigures(r) + showWarning(r)
+		if r.Progress != nil {
+			text = paragraph(showStep(r)) + showClock(r.Progress) + text
 		}
-		text += showWarning(r)
 		if text == shown {
 			return
 		}
@@ -67,80 +64,67 @@ func rowsOf(text string, terminal *os.File) (rows int) {
 	return rows
 }
 
-// LogChanges returns a function that prints whole lines when a rollout has a new step, waits for
-// something else, or has another warning. New figures alone print nothing until the end.
+// LogChanges returns a function that prints whole lines when a rollout has another step, share or
+// warning. It prints the figures only at the end.
 func LogChanges(printLines func(string)) func(api.Rollout) {
 	var logged api.Rollout
 	return func(r api.Rollout) {
-		isFirst := logged.ID == 0
-		if isFirst {
-			printLines(paragraph(showStart(r)))
-			logged.ID = r.ID
-		}
-		// WaitingFor is empty for a moment after a start and after an election.
-		hasChanged := r.Step != logged.Step || !sameWords(r.WaitingFor, logged.WaitingFor)
-		if r.WaitingFor != "" && hasChanged {
-			printLines(paragraph(showStep(r) + ": waiting for " + r.WaitingFor))
-			logged.Step = r.Step
-			logged.WaitingFor = r.WaitingFor
-		}
-		if !r.State.Active() {
+		switch {
+		case r.Progress == nil:
 			printLines(showFigures(r))
+		case r.ID != logged.ID || r.Share != logged.Share || r.Progress.Step != logged.Progress.Step:
+			printLines(paragraph(showStep(r)))
 		}
-		if r.Warning != "" && !sameWords(r.Warning, logged.Warning) {
+		if r.Warning != logged.Warning {
 			printLines(showWarning(r))
-			logged.Warning = r.Warning
+		}
+		logged = r
+	}
+}
+
+func showEnabled(policy *registry.Policy) string {
+	text := fmt.Sprintf("automatic rollouts are enabled for %s, with a duration of %s", policy.Service, policy.AutoRollout)
+	var accepted []string
+	for _, r := range policy.Rollouts {
+		if r.State.Accepted() {
+			accepted = append(accepted, r.Version)
 		}
 	}
-}
-
-var numbers = regexp.MustCompile(`[0-9.]+`)
-
-// sameWords reports whether two texts differ only in their numbers.
-func sameWords(a, b string) bool {
-	return numbers.ReplaceAllString(a, "") == numbers.ReplaceAllString(b, "")
-}
-
-func showStart(r api.Rollout) string {
-	var shares []string
-	for _, share := range r.Plan {
-		shares = append(shares, fmt.Sprintf("%g%%", share))
+	if len(accepted) == 0 {
+		return text + "; no version is accepted yet"
 	}
-	return fmt.Sprintf("%s %s: started at %s, with steps of %s",
-		r.Service, r.Version, cli.LocalTime(r.StartedAt.Time()), strings.Join(shares, ", "))
+	return text + "; accepted versions: " + strings.Join(accepted, ", ")
 }
 
+// showStep describes a running rollout.
 func showStep(r api.Rollout) string {
-	if r.Step == 0 {
-		return "before the first step, 0%"
-	}
-	return fmt.Sprintf("step %d of %d, %g%%", r.Step, len(r.Plan), r.Share)
+	return fmt.Sprintf("%s %s: step %d of 2 in a rollout of %s, with %g%% of the calls",
+		r.Service, r.Version, r.Progress.Step, r.Progress.Duration, r.Share)
 }
 
-func headline(r api.Rollout) string {
-	if !r.State.Active() {
-		return showStart(r)
-	}
-	const barWidth = 20
-	filled := int(math.Ceil(r.Share / allCalls * barWidth))
-	bar := strings.Repeat("#", filled) + strings.Repeat(".", barWidth-filled)
-	return fmt.Sprintf("%s %s [%s] %s, since %s", r.Service, r.Version, bar, showStep(r), cli.LocalTime(r.Since.Time()))
+func showClock(p *api.RolloutProgress) string {
+	const width = 40
+	filled := min(int(width*p.Elapsed/p.Duration), width)
+	return fmt.Sprintf("[%s%s] %s\n", strings.Repeat("#", filled), strings.Repeat(".", width-filled), p.Elapsed)
 }
 
-// showFigures returns a table of both groups, or "" before the first step.
+// showFigures returns a table of both sides, or "" if a rollout has ended without figures.
 func showFigures(r api.Rollout) string {
-	if r.Step == 0 {
+	canary, baseline := r.Reason.Canary, r.Reason.Baseline
+	if r.Progress != nil {
+		canary, baseline = r.Progress.Canary, r.Progress.Baseline
+	} else if canary.Calls+baseline.Calls+canary.Crashes == 0 {
 		return ""
 	}
 	row := func(name string, f registry.RolloutFigures) []string {
 		count := func(n uint64) string { return strconv.FormatUint(n, 10) }
 		return []string{
-			name, count(f.Calls), count(f.Failed), count(f.ClientErrors),
+			name, count(f.Calls), count(f.Failed), count(f.Stalled), count(f.ClientErrors),
 			cli.ShowLatency(f.Median), cli.ShowLatency(f.P90), count(f.Crashes),
 		}
 	}
-	header := []string{"VERSION", "CALLS", "FAILED", "4XX", "MEDIAN", "P90", "CRASHES"}
-	return cli.Table(header, [][]string{row(fmt.Sprintf("%.30s", r.Version), r.Canary), row("the rest", r.Rest)})
+	header := []string{"VERSION", "CALLS", "FAILED", "STALLED", "4XX", "MEDIAN", "P90", "CRASHES"}
+	return cli.Table(header, [][]string{row(fmt.Sprintf("%.30s", r.Version), canary), row("baseline", baseline)})
 }
 
 func showWarning(r api.Rollout) string {
@@ -150,35 +134,13 @@ func showWarning(r api.Rollout) string {
 	return paragraph("warning: " + r.Warning)
 }
 
-func showDetached(r api.Rollout) string {
-	text := Verdict(r)
-	switch r.State {
-	case registry.RolloutWaiting:
-		text = fmt.Sprintf("the rollout of %s %s waits for its instances; start them now", r.Service, r.Version)
-	case registry.RolloutRunning:
-		text = fmt.Sprintf("the rollout of %s %s is at %s", r.Service, r.Version, showStep(r))
-	}
-	return paragraph(text) + showWarning(r)
-}
-
-// Verdict describes a rollout that has ended, in one sentence.
+// Verdict describes a rollout that has ended. It gives the reason a line of its own.
 func Verdict(r api.Rollout) string {
-	return fmt.Sprintf("%s %s was %s: %s", r.Service, r.Version, r.State.Words(), r.Message)
-}
-
-// showVerdict gives the reason for a failure its own line.
-func showVerdict(r api.Rollout) string {
-	if r.State == registry.RolloutPromoted {
-		return paragraph(Verdict(r))
+	verdict := r.State.Words()
+	if r.State == registry.RolloutSkipped {
+		verdict = "accepted without a comparison (skipped)"
 	}
-	return paragraph(fmt.Sprintf("%s %s was %s:", r.Service, r.Version, r.State.Words())) + "  " + paragraph(r.Message)
-}
-
-func showWayBack(r api.Rollout) string {
-	if len(r.Replaced) == 0 {
-		return ""
-	}
-	return paragraph(fmt.Sprintf("until you stop the old instances, 'muster rollout %s --abort' goes back", r.Service))
+	return paragraph(fmt.Sprintf("%s %s was %s:", r.Service, r.Version, verdict)) + "  " + paragraph(r.Message)
 }
 
 // paragraph escapes a text, and breaks it into lines between its words.

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/escape"
@@ -32,8 +31,7 @@ other fields of the policy stay as they are. The command waits up to 5 seconds u
 change.
 
 A version without healthy instances passes its share on. A version with 0 gets no calls, unless no other one is healthy.
-A split that leaves every running version at 0 is refused. During a rollout, it can only give other versions 0. The
-shares that rollouts have left stay until you name the version with another share, also after --clear.
+A split that leaves every running version at 0 is refused. So is any split of a service with automatic rollouts.
 
 Without shares, the command shows them, with the calls of the last minute.`,
 		Example: `  muster split payments 2.4=0     # before 2.4 starts
@@ -51,9 +49,6 @@ Without shares, the command shows them, with the calls of the last minute.`,
 			}
 			return p.WithService(cmd.Context(), args[0], func(s cli.Service) error {
 				switch {
-				case remove && s.Policy.Rollout.Active():
-					return fmt.Errorf("%w: the shares can't be cleared during a rollout; "+
-						"'muster rollout %s --abort' ends it", fault.ErrConflict, s.Policy.Service)
 				case remove:
 					s.Policy.Split = nil
 				case len(shares) == 0:
@@ -63,7 +58,7 @@ Without shares, the command shows them, with the calls of the last minute.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&remove, "clear", false, "remove the manual shares, except those in the arguments")
+	cmd.Flags().BoolVar(&remove, "clear", false, "remove the shares, except those in the arguments")
 	return cmd
 }
 
@@ -97,9 +92,8 @@ func parsePercent(text string) (percent float64, ok bool) {
 
 func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares registry.Split) error {
 	next := s.Policy
-	next.Rollout = nil
 	next.Split = registry.Split{}
-	maps.Copy(next.Split, s.Policy.ManualSplit())
+	maps.Copy(next.Split, s.Policy.Split)
 	maps.Copy(next.Split, shares)
 	if err := new(next.Normalize()).Validate(); err != nil {
 		return fmt.Errorf("%w; the shares would be %s; add --clear to remove the earlier ones",
@@ -113,7 +107,6 @@ func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares regist
 					version, slices.Sorted(maps.Keys(s.Healthy)))
 			}
 		}
-		hintRolloutShares(p, &r.Body.Policy)
 		p.HintIneffectiveShares(s, r.Body.Split)
 		return fmt.Sprintf("the split of %s is %s (index %d)\n%s",
 			next.Service, cmp.Or(r.Body.Split.String(), "removed"), r.Index, cli.ShowDrain(r.Body.DrainResult))
@@ -122,9 +115,9 @@ func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares regist
 
 // showSplit lists the versions that have a share or instances.
 func showSplit(ctx context.Context, p *cli.Program, s cli.Service) error {
-	split := s.Policy.Split
+	split := s.Policy.EffectiveSplit(slices.Values(s.Instances))
 	if len(s.Healthy) == 0 && s.Policy.ModifyIndex == 0 {
-		return fmt.Errorf("%w: %q has neither instances nor a policy", registry.ErrServiceNotFound, s.Policy.Service)
+		return unknownService(s)
 	}
 	measured := map[string][]string{}
 	for _, calls := range p.RecentCalls(ctx, s.Policy.Service) {
@@ -149,13 +142,13 @@ func showSplit(ctx context.Context, p *cli.Program, s cli.Service) error {
 		copy(row, append(cells, measured[version]...))
 		rows = append(rows, row)
 	}
-	hintRolloutShares(p, &s.Policy)
+	if s.Policy.RolloutDuration() > 0 {
+		p.Hintf("automatic rollouts set the shares; see 'muster rollout status %s'", s.Policy.Service)
+	}
 	p.HintIneffectiveShares(s, split)
 	return p.Print(s.Policy, cli.NarrowTable(header, rows, "VERSION"))
 }
 
-func hintRolloutShares(p *cli.Program, policy *registry.Policy) {
-	if shares := policy.Rollout.Shares(); len(shares) > 0 {
-		p.Hintf("rollouts have set %s; see 'muster rollout %s'", escape.Line(shares.String()), policy.Service)
-	}
+func unknownService(s cli.Service) error {
+	return fmt.Errorf("%w: %q has neither instances nor a policy", registry.ErrServiceNotFound, s.Policy.Service)
 }

@@ -37,7 +37,7 @@ var (
 		"Instance.Checks[].LeaseIndex",
 		"Policy.ModifyIndex",
 		"Policy.SplitSince",
-		"Policy.Rollout",
+		"Policy.Rollouts",
 	}
 
 	// onlyForConsul has the fields that only clients of Consul's API set.
