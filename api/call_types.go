@@ -79,9 +79,13 @@ type TryReport struct {
 	Pinned bool   `json:"pinned,omitempty"` // whether the call has asked for the version
 
 	// Retry marks tries that follow the first try of a call. It is set only if the service has a
-	// policy. A rollout must not count retries: a retry prefers another version, so a canary gets
-	// all the requests that fail at every version.
+	// policy. A rollout must not count retries, because they do not follow the shares.
 	Retry bool `json:"retry,omitempty"`
+
+	// Stalled marks tries that are still waiting for their response headers after 15 s. They are
+	// reported only during a rollout, as canceled, and only the rollout counts them. When such a try
+	// ends, it is reported again without Policy.
+	Stalled bool `json:"stalled,omitempty"`
 }
 
 // InstanceFailures describes the failed tries of an instance.

@@ -74,7 +74,7 @@ func TestRolloutIsReportedEveryFiveSecondsInALargeRegistry(t *testing.T) {
 		c := newClient(t, nil, n)
 		callFor := func(seconds int, state registry.RolloutState) (payments, ledger int64) {
 			try := traffic.NoInstance()
-			try.Policy = &registry.Policy{Rollout: &registry.Rollout{State: state}}
+			try.Policy = &registry.Policy{Rollouts: registry.Rollouts{{State: state}}}
 			for range seconds {
 				c.CallCounter().AddTry("payments", try)
 				c.RecordCall("payments", 0, true)

@@ -151,6 +151,9 @@ type Query struct {
 	// Untrusted marks a request that anybody can have written. Its pin header is ignored.
 	Untrusted bool
 
+	// Baseline limits the call to the accepted versions; see [Call.OnCanary].
+	Baseline bool
+
 	sticky string // the sticky value of Header; Acquire sets it
 }
 

@@ -91,6 +91,7 @@ type Call struct {
 	connecting time.Duration // how long the call has waited for its connection
 	stream     bool
 	pinned     bool
+	onCanary   bool
 	lastResort bool
 	holdsTurn  bool // see [reachability.takeTurn]
 
@@ -122,6 +123,10 @@ func (c *Call) Policy() *registry.Policy { return c.policy }
 
 // Pinned reports whether the pin header of the policy has chosen the version.
 func (c *Call) Pinned() bool { return c.pinned }
+
+// OnCanary reports whether the call went to the canary of a rollout, although the baseline has a
+// healthy instance. It is false for a pinned call.
+func (c *Call) OnCanary() bool { return c.onCanary }
 
 // Connected reports that the call has its connection. The latency of a response counts from here,
 // so that an instance with few calls does not seem slow because of its handshakes. Without

@@ -22,6 +22,7 @@ import (
 type selection struct {
 	policy   *registry.Policy // can be nil
 	groups   []group          // Without a split there is one, with all candidates.
+	baseline []group          // the group without the versions that the split lists; empty if there is none
 	versions map[string]*view // for pinned calls; nil without a pin header
 	err      error            // why there are no groups
 }
@@ -29,8 +30,10 @@ type selection struct {
 // group is a version that the split lists, or the rest. It has a share and healthy instances.
 type group struct {
 	*view
-	share float64
-	hash  uint64 // of the service and the group
+	share    float64
+	hash     uint64 // of the service and the group
+	isRest   bool
+	isCanary bool
 }
 
 // restGroup names the group of the versions that a split does not list.
@@ -40,11 +43,15 @@ const restGroup = "\x00rest"
 // divide groups healthy endpoints as the policy says. The caller must hold s.mu.
 func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
 	selected := &selection{policy: s.snapshot.Policy}
-	if split := s.snapshot.Policy.EffectiveSplit(instancesOf(endpoints)); len(split) > 0 {
+	split := s.snapshot.Policy.EffectiveSplit(instancesOf(endpoints))
+	if len(split) > 0 {
 		selected.groups = s.groupsWithShares(key, split, endpoints)
 	}
 	if len(selected.groups) == 0 { // If all instances have a share of 0, they are better than none.
-		selected.groups = []group{{view: s.newView(key, "", endpoints)}}
+		selected.groups = []group{{view: s.newView(key, "", endpoints), isRest: len(split) == 0}}
+	}
+	if n := slices.IndexFunc(selected.groups, func(g group) bool { return g.isRest }); n >= 0 {
+		selected.baseline = selected.groups[n : n+1]
 	}
 	if s.snapshot.Policy != nil && s.snapshot.Policy.PinHeader != "" {
 		selected.versions = map[string]*view{}
@@ -75,9 +82,11 @@ func (s *session) groupsWithShares(key viewKey, split registry.Split, endpoints 
 	for name, members := range groupBy(endpoints, groupOf) {
 		if share := split.Share(name); share > 0 {
 			groups = append(groups, group{
-				view:  s.newView(key, "group "+name, members),
-				share: share,
-				hash:  rendezvous.Hash(s.name + "\x00" + name),
+				view:     s.newView(key, "group "+name, members),
+				share:    share,
+				hash:     rendezvous.Hash(s.name + "\x00" + name),
+				isRest:   name == restGroup,
+				isCanary: s.snapshot.Policy.Rollouts.IsCanary(name),
 			})
 		}
 	}
@@ -95,6 +104,9 @@ func groupBy(endpoints []*endpoint, nameOf func(*registry.Instance) string) map[
 
 // acquire begins a call at the version that it is pinned to, or else as the split says.
 func (c *candidates) acquire(selected *selection, q *Query, now time.Duration) (Call, error) {
+	if q.Baseline {
+		return c.acquireAmong(selected.baseline, q, now)
+	}
 	if pinned := selected.pinnedView(q); pinned != nil {
 		// Somebody who tests a version must see its errors.
 		// So the call goes elsewhere only if the version is not running.
@@ -117,6 +129,7 @@ func (c *candidates) acquireAmong(groups []group, q *Query, now time.Duration) (
 		call, err := g.acquire(q, now)
 		if err == nil {
 			call.lastResort = call.lastResort && !slices.ContainsFunc(groups, group.hasUsableEndpoint)
+			call.onCanary = g.isCanary && len(groups) > 1
 			return call, nil
 		}
 		if !errors.Is(err, ErrAllTried) {
@@ -138,7 +151,8 @@ func (s *selection) pinnedView(q *Query) *view {
 }
 
 // groupsFor returns the groups in the order in which a call prefers them.
-// Those that it has tried come last.
+// Those that it has tried come last. But a retry prefers a working baseline to a canary, which would
+// otherwise exceed its share, and could fail the last try that the call has.
 func (s *selection) groupsFor(q *Query) []group {
 	if len(s.groups) == 1 {
 		return s.groups
@@ -148,7 +162,14 @@ func (s *selection) groupsFor(q *Query) []group {
 		user = rendezvous.Hash(value)
 	}
 	groups := slices.Clone(s.groups)
+	avoidsCanary := q.Tried.Len() > 0 && slices.ContainsFunc(s.baseline, group.hasUsableEndpoint)
 	slices.SortFunc(groups, func(a, b group) int {
+		switch {
+		case avoidsCanary && a.isCanary:
+			return 1
+		case avoidsCanary && b.isCanary:
+			return -1
+		}
 		return cmp.Or(
 			cmp.Compare(a.countTried(q.Tried), b.countTried(q.Tried)),
 			cmp.Compare(b.score(user), a.score(user)),

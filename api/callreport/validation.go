@@ -30,7 +30,7 @@ func validateReport(r api.CallReport) *registry.InvalidError {
 		return invalid("identity", "%q is not a valid identity", r.Identity)
 	case period < MinPeriod || period > Window:
 		return invalid("period", "must be %s to %s, not %s", MinPeriod, registry.Duration(Window), r.Period)
-	case r.Count == 0 || r.Count > maxCount:
+	case r.Count == 0 && !slices.ContainsFunc(r.Tries, isStalled), r.Count > maxCount:
 		return invalid("count", "must be 1 to %d, not %d", maxCount, r.Count)
 	case r.Failed > r.Count:
 		return invalid("failed", "must be at most the count of %d, not %d", r.Count, r.Failed)
@@ -46,6 +46,8 @@ func validateReport(r api.CallReport) *registry.InvalidError {
 	}
 	return validateList("instances", r.Instances, MaxInstances, validateInstance)
 }
+
+func isStalled(t api.TryReport) bool { return t.Stalled }
 
 func validateBucket(b api.LatencyBucket) *registry.InvalidError {
 	if b.UpTo <= 0 || b.Count > maxCount {

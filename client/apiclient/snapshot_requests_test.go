@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"reflect"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -137,7 +138,7 @@ func TestRestoreMovesToTheNextNodeOnlyIfNotApplied(t *testing.T) {
 						err, c.next)
 				}
 				if want := (api.RestoreResponse{Index: 42, Instances: 7, Services: 3}); c.next &&
-					(result.Body != want || result.Index != 42) {
+					(!reflect.DeepEqual(result.Body, want) || result.Index != 42) {
 					t.Errorf("got %+v, want %+v", result, want)
 				}
 			})

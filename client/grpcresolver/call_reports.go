@@ -42,6 +42,16 @@ func (r *serviceResolver) record(call *callReport, try traffic.Try) {
 	}
 }
 
+// hasSent reports whether an earlier try has gone to an instance. c can be nil.
+func (c *callReport) hasSent() bool {
+	if c == nil {
+		return false
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.sent
+}
+
 // end counts a call that has ended with an error, or with nil.
 func (c *callReport) end(latency time.Duration, err error) {
 	c.mu.Lock()

@@ -9,14 +9,15 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/lb"
 )
 
 // pushbackTrailer holds the time after which a server that is overloaded accepts a retry.
 const pushbackTrailer = "grpc-retry-pushback-ms"
 
-// judge returns the outcome of a try. The deadline is that of the caller, or zero. isLongStream
-// says whether the try is a stream that has run for [lb.FairTime].
-func judge(info *balancer.DoneInfo, deadline time.Time, isLongStream bool) outcome.Outcome {
+// judge returns the outcome of a try. The deadline is that of the caller, or zero.
+func judge(info *balancer.DoneInfo, start, deadline time.Time, isStream bool) outcome.Outcome {
+	isLongStream := isStream && time.Since(start) >= lb.FairTime
 	code := status.Code(info.Err)
 	o := outcome.OfGRPC(strconv.Itoa(int(code)), len(info.Trailer[pushbackTrailer]) > 0)
 	o.Err = info.Err
@@ -26,6 +27,8 @@ func judge(info *balancer.DoneInfo, deadline time.Time, isLongStream bool) outco
 	switch {
 	case !info.BytesSent: // For example, the caller has no credentials, or the connection broke and gRPC picks again.
 		o.Cause = outcome.Canceled
+	case code == codes.Canceled && isStream && info.BytesReceived: // The caller has read as much as it wanted.
+		o = outcome.Outcome{Cause: outcome.Success}
 	case code == codes.Canceled, expired && isLongStream:
 		o.Cause = outcome.Canceled
 	case expired:

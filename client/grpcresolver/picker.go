@@ -101,9 +101,16 @@ func (p *picker) doneFunc(
 	ctx context.Context, call lb.Call, stream bool, connDone func(balancer.DoneInfo),
 ) func(balancer.DoneInfo) {
 	start := time.Now()
+	report := callOptionsOf(ctx).report
+	begun := traffic.Try{Instance: call.Instance(), Retry: report.hasSent(), Policy: call.Policy(), Pinned: call.Pinned()}
+	var stall *traffic.StallTimer
+	if !stream { // gRPC does not tell a balancer when the headers arrive, so the timer runs until the end.
+		stall = p.resolver.options.counter.StartStallTimer(p.resolver.service, begun)
+	}
 	return func(info balancer.DoneInfo) {
+		stall.Stop()
 		deadline, _ := ctx.Deadline()
-		o := judge(&info, deadline, stream && time.Since(start) >= lb.FairTime)
+		o := judge(&info, start, deadline, stream)
 		if o.Cause == outcome.Unavailable && info.BytesReceived { // The server itself says so.
 			call.ResponseStarted(o.ForBalancer())
 			call.Done(lb.Outcome{Result: lb.Neutral})
@@ -114,17 +121,14 @@ func (p *picker) doneFunc(
 			call.Done(o.ForBalancer())
 		}
 		if reported := o.ForReport(); reported.Result != "" {
-			try := traffic.Try{
-				Outcome:  reported,
-				Instance: call.Instance(),
-				Latency:  time.Since(start),
-				Policy:   call.Policy(),
-				Pinned:   call.Pinned(),
-			}
+			try := begun
+			try.Outcome = reported
+			try.Latency = time.Since(start)
 			if stream {
 				try.Latency = traffic.NotMeasured
 			}
-			p.resolver.record(callOptionsOf(ctx).report, try)
+			stall.Adjust(&try)
+			p.resolver.record(report, try)
 		}
 		if connDone != nil {
 			connDone(info)

@@ -261,7 +261,7 @@ func TestResultOfStatus(t *testing.T) {
 		codes.Aborted: lb.Success, codes.OutOfRange: lb.Success,
 	} {
 		info := balancer.DoneInfo{Err: status.Error(code, "test"), BytesSent: true, BytesReceived: true}
-		if got := judge(&info, time.Time{}, false).ForBalancer().Result; got != want {
+		if got := judge(&info, time.Now(), time.Time{}, false).ForBalancer().Result; got != want {
 			t.Errorf("%v: result %d, want %d", code, got, want)
 		}
 	}
@@ -269,7 +269,7 @@ func TestResultOfStatus(t *testing.T) {
 	for want, deadline := range map[lb.Result]time.Time{
 		lb.Expired: time.Now(), lb.ServerError: time.Now().Add(time.Hour),
 	} {
-		if got := judge(&late, deadline, false).ForBalancer().Result; got != want {
+		if got := judge(&late, time.Now(), deadline, false).ForBalancer().Result; got != want {
 			t.Errorf("DeadlineExceeded %v before the deadline: result %d, want %d", time.Until(deadline), got, want)
 		}
 	}
@@ -287,7 +287,7 @@ func TestResultOfStatus(t *testing.T) {
 		"broken connection": {balancer.DoneInfo{Err: unavailable, BytesSent: true}, lb.Failure},
 		"pushback":          {balancer.DoneInfo{Err: unavailable, BytesSent: true, Trailer: pushback}, lb.Rejected},
 	} {
-		if got := judge(&c.info, time.Time{}, false).ForBalancer().Result; got != c.want {
+		if got := judge(&c.info, time.Now(), time.Time{}, false).ForBalancer().Result; got != c.want {
 			t.Errorf("%s: result %d, want %d", name, got, c.want)
 		}
 	}

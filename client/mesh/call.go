@@ -52,7 +52,8 @@ type call struct {
 	retries    atomic.Int64 // how often the request was sent again; hedges of [WithHedging] do not count
 	notRetried error        // what has prevented a retry; can be nil
 
-	needsNewConn bool // whether a retry stands in for a resend, and so must not reuse a connection
+	needsNewConn  bool // whether a retry stands in for a resend, and so must not reuse a connection
+	needsBaseline bool // whether the canary has failed, so that all further tries go to the baseline
 }
 
 func newCall(t *Transport, s *service, req *http.Request) *call {
@@ -179,7 +180,7 @@ func (c *call) startParallelTry() (*try, bool) {
 func (c *call) claimRetry(last *try) bool {
 	responded := last.response != nil
 	switch {
-	case responded && !last.outcome.IsUnavailable():
+	case responded && !last.outcome.IsUnavailable() && !last.isCanaryError():
 		return false
 	case last.outcome.Cause == outcome.InvalidRequest:
 		return false
@@ -205,10 +206,18 @@ func (c *call) claimRetry(last *try) bool {
 		return false
 	}
 	c.retries.Add(1)
+	c.needsBaseline = c.needsBaseline || last.isCanaryError()
 	if responded && last.response.Header.Get("Retry-After") != "" {
 		c.lastRound = true // Only other instances may be called immediately.
 	}
 	return true
+}
+
+// isCanaryError reports whether the canary of a rollout has responded to a GET or HEAD with status 500.
+// That status is usually final, because all instances run the same code. The baseline does not.
+func (t *try) isCanaryError() bool {
+	isError := t.response != nil && t.response.StatusCode == http.StatusInternalServerError
+	return isError && t.picked.OnCanary() && t.call.isRead()
 }
 
 // cancelRetry is called if a retry was allowed, but has found no instance.
@@ -317,8 +326,10 @@ func better(a, b *try) *try {
 
 func (t *try) rank() int {
 	switch {
-	case t.response != nil:
+	case t.isCanaryError():
 		return 2
+	case t.response != nil:
+		return 3
 	case t.sent:
 		return 1
 	default:

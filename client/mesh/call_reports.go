@@ -23,17 +23,23 @@ func (t *try) report(o outcome.Outcome) {
 		// Otherwise a version with few calls would seem slow, because more of them need a handshake.
 		start = t.connectedAt
 	}
-	reported := o.ForReport()
-	counter.AddTry(c.service.name, traffic.Try{
-		Outcome:  reported,
+	reported := t.forReport()
+	reported.Outcome = o.ForReport()
+	reported.Latency = c.latency(start, t.decidedAt)
+	t.timer.stall.Adjust(&reported)
+	counter.AddTry(c.service.name, reported)
+	if t.reportsCall {
+		counter.AddCall(c.service.name, c.latency(c.start, t.decidedAt), reported.Result.Failed())
+	}
+}
+
+// forReport returns what is known about a try when it starts.
+func (t *try) forReport() traffic.Try {
+	return traffic.Try{
 		Instance: t.picked.Instance(),
-		Latency:  c.latency(start, t.decidedAt),
 		Retry:    t.number > 0,
 		Policy:   t.picked.Policy(),
 		Pinned:   t.picked.Pinned(),
-	})
-	if t.reportsCall {
-		counter.AddCall(c.service.name, c.latency(c.start, t.decidedAt), reported.Result.Failed())
 	}
 }
 

@@ -203,7 +203,7 @@ func (g *hedgeGroup) isDecided() bool {
 	switch {
 	case g.best.outcome.Cause == outcome.Success, len(g.running) == 0:
 		return true
-	case g.best.response == nil, g.best.outcome.IsUnavailable():
+	case g.best.response == nil, g.best.outcome.IsUnavailable(), g.best.isCanaryError():
 		return false
 	default:
 		earliest := g.running[0]

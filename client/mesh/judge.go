@@ -67,6 +67,9 @@ func (t *try) judgeEndOfBody(err error) outcome.Outcome {
 	c := t.call
 	ended := c.ended()
 	switch {
+	case t.body.failure() != nil && isGRPC(c.req) && !c.grpcDeadlineIsOver():
+		// The caller has canceled its stream. The request body can show that before the context does.
+		return outcome.Outcome{Cause: outcome.Success}
 	case t.body.failure() != nil:
 		return outcome.Outcome{Cause: outcome.InvalidRequest, Err: err}
 	case c.grpcDeadlineIsOver():

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/lb/traffic"
 )
 
 // errTryTimeout ends a try that has waited too long.
@@ -15,8 +17,9 @@ var errTryTimeout = fmt.Errorf("no response in time: %w", context.DeadlineExceed
 type tryTimer struct {
 	mu       sync.Mutex
 	limit    time.Duration
-	progress *time.Timer // for the time without progress; can be nil
-	deadline *time.Timer // for the timeout of the policy; can be nil
+	progress *time.Timer         // for the time without progress; can be nil
+	deadline *time.Timer         // for the timeout of the policy; can be nil
+	stall    *traffic.StallTimer // can be nil
 	stopped  bool
 	expired  error
 }
@@ -43,6 +46,7 @@ func (t *tryTimer) expire(cause error, cancel context.CancelCauseFunc) {
 
 // pause suspends the limit while the try waits for its caller.
 func (t *tryTimer) pause() {
+	t.stall.Pause()
 	if t.progress != nil {
 		t.progress.Stop()
 	}
@@ -50,6 +54,7 @@ func (t *tryTimer) pause() {
 
 // restart starts the limit again from the beginning.
 func (t *tryTimer) restart() {
+	t.stall.Restart()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.progress != nil && !t.stopped {
@@ -63,6 +68,7 @@ func (t *tryTimer) stop() error {
 	defer t.mu.Unlock()
 	t.stopped = true
 	t.pause()
+	t.stall.Stop()
 	if t.deadline != nil {
 		t.deadline.Stop()
 	}

@@ -70,11 +70,12 @@ type serviceCounts struct {
 	mu     sync.Mutex
 	since  time.Time // of the last report, or else of the first call
 	usedAt time.Time // of the last report with calls
-	called bool      // whether any call has been counted yet
+	called bool      // whether any call or stalled try has been counted yet
 
 	inRollout bool // whether the latest try with a policy was made during a rollout
 
 	calls           counts
+	hasStalled      bool // whether tries has a stalled try, which must not wait for the end of a call
 	failed, retries uint64
 	tries           map[tryKey]*counts
 	instances       map[string]*instanceTries // by ID
@@ -96,13 +97,14 @@ type tryKind struct {
 	result        api.Result
 	policy        uint64
 	pinned, retry bool
+	stalled       bool
 }
 
 func (t *Try) kind() tryKind {
 	if t.Policy == nil { // Nodes that know no policies would refuse the field retry.
 		return tryKind{result: t.Result}
 	}
-	return tryKind{t.Result, t.Policy.ModifyIndex, t.Pinned, t.Retry}
+	return tryKind{result: t.Result, policy: t.Policy.ModifyIndex, pinned: t.Pinned, retry: t.Retry}
 }
 
 // counts counts calls or tries, and their latencies.
@@ -173,6 +175,25 @@ func (c *Counter) AddCall(service string, latency time.Duration, failed bool) {
 	if failed {
 		s.failed++
 	}
+	c.notifyOfFirstUse(s)
+}
+
+// addStalled counts a try for a [StallTimer].
+func (c *Counter) addStalled(service string, key tryKey) {
+	s := c.service(service)
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.triesOf(key).add(callreport.StallTime + 1)
+	s.hasStalled = true
+	s.inRollout = true
+	c.notifyOfFirstUse(s)
+}
+
+// notifyOfFirstUse asks for an early report about a new service. The caller must hold s.mu.
+func (c *Counter) notifyOfFirstUse(s *serviceCounts) {
 	if !s.called {
 		s.called = true
 		concurrent.Notify(c.ReportSoon)
@@ -270,7 +291,7 @@ func (c *Counter) takeReports(caller string, selected func(*serviceCounts) bool)
 		if !selected(s) {
 			continue
 		}
-		if r := s.takeReport(); r.Count > 0 {
+		if r := s.takeReport(); r.Count > 0 || len(r.Tries) > 0 {
 			r.From = caller
 			r.To = service.(string)
 			r.Identity = c.Identity
@@ -289,7 +310,7 @@ func (s *serviceCounts) takeReport() api.CallReport {
 	defer s.mu.Unlock()
 	now := time.Now()
 	period := min(max(now.Sub(s.since).Round(time.Millisecond), callreport.MinPeriod), callreport.Window)
-	if s.since = now; s.calls.count == 0 {
+	if s.since = now; s.calls.count == 0 && !s.hasStalled {
 		return api.CallReport{}
 	}
 	r := api.CallReport{
@@ -310,10 +331,12 @@ func (s *serviceCounts) takeReport() api.CallReport {
 			Policy:    k.policy,
 			Pinned:    k.pinned,
 			Retry:     k.retry,
+			Stalled:   k.stalled,
 		})
 	}
 	s.usedAt = now
 	s.calls = counts{}
+	s.hasStalled = false
 	s.failed = 0
 	s.retries = 0
 	s.withIdentity = false

@@ -53,6 +53,9 @@ type key struct {
 	Pinned bool       `json:"pinned,omitempty"`
 	Retry  bool       `json:"retry,omitempty"`
 
+	// Stalled tries are reported again when they end, so only their counter is read.
+	Stalled bool `json:"stalled,omitempty"`
+
 	Kind kind `json:"kind"`
 }
 
@@ -207,14 +210,16 @@ func (s *store) addReport(client string, report api.CallReport) {
 		return r
 	}
 
-	caller := key{Kind: kindCalls, Name: report.From, Identity: report.Identity, Encrypted: report.Encrypted}
-	add(caller, sum{
-		Count:     float64(report.Count),
-		Failed:    float64(report.Failed),
-		Retries:   float64(report.Retries),
-		Latencies: histogramOf(report.Latencies),
-	})
-	s.services[report.To].add(report.Count, report.Failed, nil)
+	if report.Count > 0 { // Otherwise the report was sent for its stalled tries.
+		caller := key{Kind: kindCalls, Name: report.From, Identity: report.Identity, Encrypted: report.Encrypted}
+		add(caller, sum{
+			Count:     float64(report.Count),
+			Failed:    float64(report.Failed),
+			Retries:   float64(report.Retries),
+			Latencies: histogramOf(report.Latencies),
+		})
+		s.services[report.To].add(report.Count, report.Failed, nil)
+	}
 
 	for _, t := range report.Tries {
 		var failed uint64
@@ -222,12 +227,13 @@ func (s *store) addReport(client string, report api.CallReport) {
 			failed = t.Count
 		}
 		k := key{
-			Kind:   kindTries,
-			Name:   t.Version,
-			Result: t.Result,
-			Policy: t.Policy,
-			Pinned: t.Pinned,
-			Retry:  t.Retry,
+			Kind:    kindTries,
+			Name:    t.Version,
+			Result:  t.Result,
+			Policy:  t.Policy,
+			Pinned:  t.Pinned,
+			Retry:   t.Retry,
+			Stalled: t.Stalled,
 		}
 		r := add(k, sum{Count: float64(t.Count), Failed: float64(failed), Latencies: histogramOf(t.Latencies)})
 		if r.counter != nil {
@@ -339,7 +345,7 @@ func (s *store) totals(q query) (totals []*total) {
 	for _, r := range s.records {
 		isCaller := r.Kind == kindCalls && r.Name == q.Service
 		concernsService := r.Service == q.Service || isCaller
-		if q.Service != "" && !concernsService {
+		if r.Stalled || (q.Service != "" && !concernsService) {
 			continue
 		}
 		t := &total{key: r.key, Newest: q.Window, Cause: r.cause, Failing: now.Before(r.failingUntil)}

@@ -38,3 +38,29 @@ type counting struct {
 }
 
 func (s *counting) CallCounter() *traffic.Counter { return &s.counter }
+
+// WithCanary returns a source in which every service has a running rollout of a version. Its share is
+// not capped, and the pin header is Pin.
+func WithCanary(source lb.Source, version string) lb.Source {
+	return withPolicy{source, &registry.Policy{
+		ModifyIndex: 1,
+		PinHeader:   "Pin",
+		Rollouts:    registry.Rollouts{{Version: version, State: registry.RolloutRunning}},
+	}}
+}
+
+type withPolicy struct {
+	lb.Source
+	policy *registry.Policy
+}
+
+func (s withPolicy) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
+	return func(yield func(registry.Snapshot, error) bool) {
+		for snapshot, err := range s.Source.Watch(ctx, service) {
+			snapshot.Policy = s.policy
+			if !yield(snapshot, err) {
+				return
+			}
+		}
+	}
+}
