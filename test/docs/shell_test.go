@@ -212,7 +212,7 @@ func (sh *shell) repeat(command, want string, limit time.Duration) {
 // numbers of calls.
 var variable = regexp.MustCompile(
 	`index \d+|[\d-]{10} [\d:]{8}|\d{8}T\d{6}Z|\[by \S+@\S+\]|\bn[123]\b|:73[012]0\b|` +
-		`\d+s ago|\d+ of its last \d+|rest's \d+|\d+ successful|for \d+ seconds?|(since|until) [\d:]{8}`)
+		`\d+s ago|\d+ of \d+ calls|of \d+ to the baseline|for \d+ seconds?|(since|until) [\d:]{8}`)
 
 // matches reports whether a command has printed what the page shows. There, "..." stands for output that is left out.
 func matches(got, want string) bool {
