@@ -27,21 +27,18 @@ var introducedIn = map[int]map[string]string{
 			Status Output Reason HoldTime Preserved ChangedAt LeaseIndex`,
 		"Instance.Checks[].Consul": "Name Notes Address Details ServerName DisableRedirects",
 
-		"Policy":          "Service Split PinHeader Timeout TryTimeout Retries ModifyIndex SplitSince",
+		"Policy":          "Service Split AutoRollout PinHeader Timeout TryTimeout Retries ModifyIndex SplitSince",
 		"Policy.Sticky":   "Header Cookie",
 		"Policy.Routes[]": "Prefix Idempotent Timeout TryTimeout Retries",
 		"Policy.Access":   "Allow Enforce",
 
-		"Policy.Rollout":                "Version State Share Since Replaced ReplacedEarlier Rejected",
-		"Policy.Rollout.RolloutDetails": "ID StartedAt Step PreviousID PreviousState",
-
-		"Policy.Rollout.RolloutDetails.RolloutSettings": "Steps StepTime MinCalls MaxWait",
-		"Policy.Rollout.RolloutDetails.Canary":          "Calls Successful Failed ClientErrors Crashes Median P90",
-		"Policy.Rollout.RolloutDetails.Rest":            "Calls Successful Failed ClientErrors Crashes Median P90",
-
-		"Policy.Rollout.RolloutDetails.Reason":        "Code Period",
-		"Policy.Rollout.RolloutDetails.Reason.Canary": "Calls Successful Failed ClientErrors Crashes Median P90",
-		"Policy.Rollout.RolloutDetails.Reason.Rest":   "Calls Successful Failed ClientErrors Crashes Median P90",
+		"Policy.Rollouts[]":                       "Version State Cap",
+		"Policy.Rollouts[].RolloutDetails":        "ID StartedAt Since",
+		"Policy.Rollouts[].RolloutDetails.Reason": "Code SupersededBy",
+		"Policy.Rollouts[].RolloutDetails.Reason.Canary": `Calls Successful Failed Stalled ClientErrors Crashes
+			Median P90`,
+		"Policy.Rollouts[].RolloutDetails.Reason.Baseline": `Calls Successful Failed Stalled ClientErrors Crashes
+			Median P90`,
 
 		"CheckType": "http tcp grpc ttl",
 	},

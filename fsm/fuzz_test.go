@@ -16,7 +16,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/consulhost"
 	"github.com/musterhq/muster/registry/operation"
@@ -120,19 +122,24 @@ func (r *scriptRun) choose(n int) (choice int) {
 
 func (r *scriptRun) changeRollout() {
 	service := pick(r, "a", "b")
-	policy := r.leader.State().Registry.Policy(service)
-	switch choice := r.choose(4); {
+	version := pick(r, "1", "2", "3")
+	canary := r.leader.State().Registry.Policy(service).KnownRollouts().Running()
+	switch choice := r.choose(5); {
 	case choice == 0:
-		r.propose(corrupted(r, AbortRollout{Key: pick(r, "", "k1"), Service: service}, 4).Encode())
-	case choice == 1 || policy == nil:
-		settings := registry.RolloutSettings{Steps: []float64{50}}.WithDefaults()
-		start := StartRollout{Key: pick(r, "", "k1"), Service: service, Version: pick(r, "1", "2"), Settings: settings}
-		r.propose(corrupted(r, start, 4).Encode())
-	default:
-		action := RolloutAction(r.choose(int(numRolloutActions)))
-		decision := DecideRollout{Service: service, PolicyIndex: policy.ModifyIndex, Action: action}
+		policy := registry.Policy{Service: service, AutoRollout: new(registry.Duration(pick(r, time.Minute, time.Hour, 0)))}
+		r.propose(PolicyChange{Policy: policy}.Encode())
+	case choice == 1:
+		change := RolloutChange{Key: pick(r, "", "k1"), Service: service, Version: version}
+		change.Action = pick(r, api.RolloutAbort, api.RolloutPromote, api.RolloutRetry)
+		r.propose(corrupted(r, change, 4).Encode())
+	case choice == 2 && canary != nil:
+		decision := DecideRollout{Service: service, ID: canary.ID, State: pick(r, registry.RolloutStates()...)}
 		decision.Reason.Code = pick(r, registry.RolloutReasonCodes()...)
 		r.propose(corrupted(r, decision, 4).Encode())
+	default:
+		i := registry.Instance{Service: service, ID: pick(r, "1", "2", "3"), Address: "127.0.0.1", Port: 1}
+		i.Metadata = map[string]string{"version": version}
+		r.propose(writeOf(sample.Register(i)).Encode())
 	}
 }
 

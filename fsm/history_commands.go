@@ -109,7 +109,7 @@ func (r RecordFailedStart) Validate() error {
 	if err := registry.ValidateAddress(s.Address); err != nil {
 		return err
 	}
-	if err := registry.ValidateVersion(s.Version); err != nil {
+	if err := registry.ValidateVersion(s.Version); err != nil && s.Version != "" {
 		return err
 	}
 	if err := s.Exit.Validate(); err != nil {

@@ -38,7 +38,7 @@ func TestCheckCommandRefusesWhatTheStateCannotStore(t *testing.T) {
 		"an impossible exit": writeOf(
 			operation.Deregister{Service: "a", ID: "1", Exit: &registry.Exit{Status: 256}}).Encode(),
 		"an unknown verdict": DecideRollout{
-			Service: "a", Reason: registry.RolloutReason{Code: "it failed"},
+			Service: "a", State: registry.RolloutPromoted, Reason: registry.RolloutReason{Code: "it failed"},
 		}.Encode(),
 		"a restore by a client that is not UTF-8": commit(codec.Client{UserAgent: "\x80"}),
 		"a header after the command": codec.Append(writeOf(op).Encode(),

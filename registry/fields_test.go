@@ -50,7 +50,7 @@ func TestEveryFieldHasItsTags(t *testing.T) {
 		}
 	}
 	for _, f := range sample.PolicyFields() {
-		if !f.Within("Policy.Rollout.RolloutDetails") { // Only /v1/rollouts shows them.
+		if !f.Within("Policy.Rollouts[].RolloutDetails") { // Only /v1/rollouts shows them.
 			wantJSONName(t, f)
 		}
 	}

@@ -103,9 +103,9 @@ func (n *testNode) stopAndDescribe() storedContent {
 		ClusterID: self.ClusterID, RaftID: self.RaftID,
 		InBackup: n.responses("/v1/services/old?status=any", "/v1/services/new?status=any", "/v1/maintenance",
 			"/v1/tokens",
-			"/v1/health/service/consul-old", "/v1/health/service/consul-new", "/v1/policies",
-			"/v1/rollouts/released-old", "/v1/rollouts/released-new"),
-		NotInBackup: n.responses("/v1/services", "/v1/transitions"+until),
+			"/v1/health/service/consul-old", "/v1/health/service/consul-new", "/v1/policies/old", "/v1/policies/new"),
+		NotInBackup: n.responses("/v1/services", "/v1/transitions"+until, "/v1/policies",
+			"/v1/rollouts/released-new?version=2", "/v1/rollouts/released-new?version=3"),
 	}
 	time.Sleep(time.Second)
 	machine := n.machine
@@ -201,42 +201,44 @@ func (n *testNode) recordIncident(service string) {
 	}
 }
 
-// changeRollouts leaves versions in all lists of a rollout.
+// changeRollouts leaves a version in each state. The last rollout is paused, so that the leader ends nothing.
 func (n *testNode) changeRollouts(service string) {
 	path := "/v1/rollouts/" + service
-	n.request(404, "DELETE "+path, "", "Idempotency-Key", "no-rollout-"+service)
-	n.request(200, "PUT "+path, `{"version": "0"}`)
-	n.request(409, "DELETE "+path+"?id=1", "", "Idempotency-Key", "other-rollout-"+service)
-	n.request(200, "DELETE "+path, "")
-	for _, version := range []string{"1", "2", "3", "4"} {
-		n.request(201, "PUT /v1/services/"+service+"/instances/"+version,
-			`{"address": "127.0.0.21", "port": 1, "metadata": {"version": "`+version+`"}}`)
-		n.request(200, "PUT "+path,
-			`{"version": "`+version+`", "steps": [7.5], "step_time": "8m", "min_calls": 9, "max_wait": "10h"}`,
-			"Idempotency-Key", service+version)
-		n.promote(service)
+	change := func(status int, action, version string) {
+		n.request(status, "POST "+path+"/"+action, `{"version": "`+version+`"}`,
+			"Idempotency-Key", fmt.Sprint(service, status, action, version))
 	}
-	n.request(200, "DELETE /v1/services/"+service+"/instances/1", "")
+	register := func(version string) {
+		n.request(201, "PUT /v1/services/"+service+"/instances/"+version,
+			`{"address": "127.0.0.22", "port": 1, "metadata": {"version": "`+version+`"}}`)
+	}
+	register("1")
+	n.request(200, "PUT /v1/policies/"+service, `{"auto_rollout": "10h"}`)
+	change(404, "abort", "0")
+	change(409, "abort", "1")
+	register("2")
+	change(200, "abort", "2")
+	change(200, "retry", "2")
+	n.promote(service)
+	register("3")
+	register("4")
+	for _, version := range []string{"4", "3", "2", "1"} {
+		n.request(200, "DELETE /v1/services/"+service+"/instances/"+version, "")
+	}
 }
 
 func (n *testNode) promote(service string) {
-	policy := n.machine.State().Registry.Policy(service)
-	for policy.Rollout.Active() {
-		result, err := RaftLog{n.member}.Propose(n.t.Context(), fsm.DecideRollout{
-			Service: service, PolicyIndex: policy.ModifyIndex, Action: fsm.Proceed,
-			Reason: registry.RolloutReason{
-				Code: registry.VerdictPassed, Period: 9,
-				Canary: registry.RolloutFigures{Calls: 10}, Rest: registry.RolloutFigures{Calls: 11},
-			},
-			Canary: registry.RolloutFigures{
-				Calls: 1, Successful: 2, Failed: 3, ClientErrors: 4, Crashes: 5, Median: 6, P90: 7,
-			},
-			Rest: registry.RolloutFigures{Calls: 8},
-		})
-		if err != nil {
-			n.t.Fatal(err)
-		}
-		policy = result.Policy
+	figures := registry.RolloutFigures{
+		Calls: 1, Successful: 2, Failed: 3, Stalled: 4, ClientErrors: 5, Crashes: 6, Median: 7, P90: 8,
+	}
+	_, err := RaftLog{n.member}.Propose(n.t.Context(), fsm.DecideRollout{
+		Service: service,
+		ID:      n.machine.State().Registry.Policy(service).Rollouts.Running().ID,
+		State:   registry.RolloutPromoted,
+		Reason:  registry.RolloutReason{Code: registry.VerdictPassed, Canary: figures, Baseline: figures},
+	})
+	if err != nil {
+		n.t.Fatal(err)
 	}
 }
 

@@ -142,15 +142,14 @@ func TestReaderSkipsThePastOfAnOldCounter(t *testing.T) {
 func TestReaderReturnsFirstTriesUnderTheSelectedPolicies(t *testing.T) {
 	withReader(t, func(c *readerTest) {
 		for _, count := range []uint32{math.MaxUint32, 3} { // The bucket overflows in the second reading.
-			timeouts := api.TryReport{Version: "2", Result: api.ResultTimeout, Count: uint64(count), Policy: 7}
+			timeouts := api.TryReport{Version: "2", Result: api.ResultTimeout, Count: uint64(count), Policy: 8}
 			timeouts.Latencies = []api.LatencyBucket{{UpTo: second, Count: uint64(count)}}
 			reportCalls(c.remote, 1, 0, timeouts,
 				api.TryReport{Result: api.ResultSuccess, Count: 1},
 				api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 6},
-				api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 8},
 				api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 7, Retry: true},
 				api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 7, Pinned: true})
-			if got := c.reader.Tries(c.t.Context(), "other", 7, 7); got != nil {
+			if got := c.reader.Tries(c.t.Context(), "other", 7); got != nil {
 				c.t.Errorf("got %+v, want no tries of another service", got)
 			}
 
@@ -159,21 +158,21 @@ func TestReaderReturnsFirstTriesUnderTheSelectedPolicies(t *testing.T) {
 				Count: uint64(count), Failed: uint64(count), Latencies: make([]uint32, callreport.NumBuckets),
 			}
 			want.Latencies[callreport.BucketOf(time.Second)] = count
-			if diff := cmp.Diff([]Increase{want}, c.reader.Tries(c.t.Context(), "payments", 7, 7)); diff != "" {
+			if diff := cmp.Diff([]Increase{want}, c.reader.Tries(c.t.Context(), "payments", 7)); diff != "" {
 				c.t.Errorf("(-want +got):\n%s", diff)
 			}
 		}
 	})
 }
 
-// A new leader continues with the tries that the nodes have counted in the step of a rollout.
+// A new leader continues with the tries that the nodes have counted during a rollout.
 func TestReaderReturnsOldTriesOnce(t *testing.T) {
 	withReader(t, func(c *readerTest) {
 		reportCalls(c.remote, 1, 0, api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 7})
 		time.Sleep(2 * maxReadingGap)
 		reader := c.local.NewReader()
 		for _, want := range []int{1, 0} {
-			if got := reader.Tries(c.t.Context(), "payments", 7, 7); len(got) != want {
+			if got := reader.Tries(c.t.Context(), "payments", 7); len(got) != want {
 				c.t.Errorf("got %+v, want %d increases", got, want)
 			}
 			time.Sleep(2 * maxReadingGap)

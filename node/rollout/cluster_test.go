@@ -1,10 +1,12 @@
 package rollout_test
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -74,14 +76,21 @@ func (c *cluster) elect() {
 	c.log.SetLeader(c.leader)
 }
 
-func instanceOf(version, id string) registry.Instance {
-	metadata := map[string]string{"version": version}
+func versionOf(id string) string {
+	version, _, _ := strings.Cut(id, ".")
+	return version
+}
+
+func instanceOf(id string) registry.Instance {
+	metadata := map[string]string{"version": versionOf(id)}
 	return registry.Instance{Service: service, ID: id, Address: "127.0.0.1", Port: 1, Metadata: metadata}
 }
 
-// register registers an instance whose ID is its version.
-func (c *cluster) register(version string) {
-	c.must(send(c, apiclient.Register(instanceOf(version, version))))
+// register registers instances. An ID is a version, or a version with a suffix after a period.
+func (c *cluster) register(ids ...string) {
+	for _, id := range ids {
+		c.must(send(c, apiclient.Register(instanceOf(id))))
+	}
 }
 
 func (c *cluster) deregister(id string) { c.must(send(c, apiclient.Deregister(service, id, 0))) }
@@ -103,22 +112,43 @@ func (c *cluster) policy() registry.Policy {
 	return registry.Policy{Service: service}
 }
 
-func (c *cluster) setSplit(split registry.Split) error {
-	return send(c, apiclient.ReplacePolicy(c.policy(), registry.Policy{Split: split}, 0))
+func (c *cluster) setPolicy(next registry.Policy) error {
+	return send(c, apiclient.ReplacePolicy(c.policy(), next, 0))
 }
 
-func (c *cluster) start(version string, settings registry.RolloutSettings) error {
-	return send(c, apiclient.StartRollout(service, api.RolloutRequest{Version: version, RolloutSettings: settings}))
+// enable disables automatic rollouts if the duration is 0.
+func (c *cluster) enable(duration time.Duration) error {
+	next := c.policy()
+	next.AutoRollout = new(registry.Duration(duration))
+	return c.setPolicy(next.Normalize())
 }
 
-func (c *cluster) abort() error { return send(c, apiclient.AbortRollout(service, 0, 0)) }
+func (c *cluster) change(action api.RolloutAction, version string) error {
+	return send(c, apiclient.ChangeRollout(service, version, action, 0))
+}
 
-// rollout returns the zero value if there has been none.
-func (c *cluster) rollout() api.Rollout {
-	response, err := apiclient.Do(c.t.Context(), c.client, apiclient.GetRollout(service))
-	if !errors.Is(err, registry.ErrRolloutNotFound) {
+// rollout returns the zero value if the version has no record.
+func (c *cluster) rollout(version string) api.Rollout {
+	response, err := apiclient.Do(c.t.Context(), c.client, apiclient.GetRollout(service, version))
+	if !errors.Is(err, registry.ErrRolloutNotFound) && !errors.Is(err, registry.ErrPolicyNotFound) {
 		c.must(err)
 	}
+	return response.Body
+}
+
+func (c *cluster) backup() []byte {
+	backup, err := c.leader.Machine.Backup()
+	c.must(err)
+	var saved bytes.Buffer
+	_, err = backup.WriteTo(&saved)
+	c.must(err)
+	return saved.Bytes()
+}
+
+func (c *cluster) restore(backup []byte) api.RestoreResponse {
+	response, err := apiclient.RestoreSnapshot(
+		c.t.Context(), c.client, "", time.Minute, bytes.NewReader(backup), int64(len(backup)))
+	c.must(err)
 	return response.Body
 }
 

@@ -4,34 +4,46 @@ import (
 	"math"
 	"testing"
 
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/registry"
 )
 
-func policyAtHalf() *registry.Policy {
-	r := &registry.Rollout{Version: "new", Share: 50}
-	r.RolloutSettings = registry.RolloutSettings{Steps: []float64{50}, StepTime: 1}.WithDefaults()
-	r.Step = 1
-	return &registry.Policy{Rollout: r, Split: registry.Split{"new": 50}}
+func healthyReading(canary, baseline tries, share float64) reading {
+	return reading{tries: sides{canary, baseline}, canaryHealthy: true, baselineHealthy: true, share: share}
+}
+
+func mixed(count, failed float64) tries {
+	return tries{count: count, successful: count - failed, failed: failed}
 }
 
 // Open circuit breakers leave the version only single tries, which hardly change its total.
-func TestVersionThatBreaksLateInAStepGoesBack(t *testing.T) {
-	s := newStep(policyAtHalf())
-	add := func(canary tries) {
-		rest := tries{count: 10_000, successful: 10_000}
-		s.add(&reading{tries: groups{canary, rest}, healthyCanaries: 1, healthyRest: 1})
-	}
-	add(tries{count: 10_000, successful: 9_995, failed: 5})
+func TestVersionThatBreaksLateIsRolledBack(t *testing.T) {
+	j := judge{duration: registry.DefaultRolloutDuration}
+	add := func(canary tries) { j.add(healthyReading(canary, mixed(10_000, 0), 50)) }
+	add(mixed(10_000, 5))
 	for range brokenReadings {
 		add(tries{})
-		if d := s.decide(0); d.action != fsm.Wait {
-			t.Fatalf("got %+v, want a wait", d)
+		if v := j.decide(); v.state != "" {
+			t.Fatalf("got %+v, want no verdict", v)
 		}
-		add(tries{count: 1, failed: 1})
+		add(mixed(1, 1))
 	}
-	if d := s.decide(0); d.action != fsm.RollBack {
-		t.Errorf("got %+v, want a rollback", d)
+	if v := j.decide(); v.state != registry.RolloutRolledBack {
+		t.Errorf("got %+v, want a rollback", v)
+	}
+}
+
+// In a plain sum, the canary would have failed 28% of its calls, and the baseline 5%.
+func TestSharedFailuresAtAHighShareAreNotTheFaultOfTheCanary(t *testing.T) {
+	j := judge{duration: registry.DefaultRolloutDuration}
+	for j.decide().state == "" {
+		if j.elapsed < j.duration/2 {
+			j.add(healthyReading(mixed(50, 0), mixed(950, 0), 5))
+		} else {
+			j.add(healthyReading(mixed(800, 240), mixed(200, 60), 80))
+		}
+	}
+	if v := j.decide(); v.state != registry.RolloutPromoted {
+		t.Errorf("got %+v, want a promotion", v)
 	}
 }
 

@@ -1,16 +1,17 @@
 package rollout_test
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"iter"
 	"maps"
-	"math"
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -25,57 +26,60 @@ import (
 	"github.com/musterhq/muster/registry/operation"
 )
 
-var (
-	versions   = []string{"a", "b", "c"}
-	anyVersion = rapid.SampledFrom(versions)
-	anyShare   = rapid.SampledFrom([]float64{0, 0, 30, 100})
-)
+const modelDuration = 20 * time.Second
 
-// model remembers what a user has done and which verdicts the cluster has announced. It does not
-// read the lists of the record. The first letter of an instance's ID is its version.
+var anyVersion = rapid.SampledFrom([]string{"a", "b", "c", "d"})
+
+// model compares the records before and after each event with what the event may change. It follows the
+// instances by itself, so it does not depend on how the state machine counts them.
 type model struct {
 	*cluster
-	instances map[string]*modelInstance // by ID
-	announced api.Rollout
+	instances map[string]modelInstance // by ID
+	failing   string                   // the versions that fail all calls, such as "ab"
+	states    map[string]registry.RolloutState
 
-	manual   split
-	rejected map[string]bool
-	replaced map[string]uint64 // by which rollout
+	backupData      []byte
+	backupInstances map[string]modelInstance
+
+	// How long the canary has had a healthy instance beside a healthy baseline under one leader, and how
+	// long ago the baseline last worked.
+	canaryID             uint64
+	comparedFor, downFor time.Duration
 }
 
-type modelInstance struct{ healthy, expired bool }
+type modelInstance struct {
+	weight           int
+	healthy, expired bool
+}
 
-func TestSharesAfterAnyOrderOfEvents(t *testing.T) {
+func TestRolloutsAfterAnyOrderOfEvents(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		rapid.SyncTest(t, func(t *rapid.T) {
-			m := &model{
-				cluster: newCluster(t), instances: map[string]*modelInstance{},
-				manual: split{}, rejected: map[string]bool{}, replaced: map[string]uint64{},
-			}
+			m := &model{cluster: newCluster(t), instances: map[string]modelInstance{}}
 			time.Sleep(time.Millisecond) // No event happens at the same time as a decision.
-			m.startInstance(t)
+			m.add("a.1", 100)
+			m.add("a.2", 100)
+			m.must(m.enable(modelDuration))
+			m.check(t, "enable")
 			t.Repeat(map[string]func(*rapid.T){
-				"start":    m.startInstance,
-				"stop":     m.stopInstance,
-				"rollout":  func(t *rapid.T) { m.startRollout(anyVersion.Draw(t, "version")) },
-				"pipeline": m.runPipeline,
-				"calls":    m.makeCalls,
-				"abort":    func(*rapid.T) { m.accepted(m.abort()) },
-				"split":    m.changeSplit,
-				"apply":    m.apply,
-				"delete":   m.deletePolicy,
-				"elect":    func(*rapid.T) { m.elect() },
-				"":         m.check,
+				"start":   m.startInstance,
+				"deploy":  m.deploy,
+				"stop":    m.stopInstance,
+				"flap":    m.flap,
+				"outage":  m.outage,
+				"wait":    func(t *rapid.T) { m.wait(t, rapid.SampledFrom([]int{1, 3, 8}).Draw(t, "readings")) },
+				"command": m.command,
+				"policy":  m.changePolicy,
+				"elect":   m.changeLeader,
+				"backup":  m.backupOrRestore,
 			})
 		})
 	})
 }
 
-// accepted reports whether a change was applied. Refusals are fine, because they change nothing.
-func (m *model) accepted(err error) bool {
-	for _, refusal := range []error{
-		fault.ErrConflict, registry.ErrInvalid, registry.ErrRolloutNotFound, registry.ErrPolicyNotFound,
-	} {
+// wasApplied reports whether a change was applied. Refusals are fine, if they change nothing.
+func (m *model) wasApplied(err error) bool {
+	for _, refusal := range []error{fault.ErrConflict, registry.ErrRolloutNotFound, registry.ErrPolicyNotFound} {
 		if errors.Is(err, refusal) {
 			return false
 		}
@@ -85,22 +89,35 @@ func (m *model) accepted(err error) bool {
 }
 
 func (m *model) startInstance(t *rapid.T) {
-	m.add(anyVersion.Draw(t, "version") + rapid.SampledFrom([]string{"1", "2"}).Draw(t, "number"))
+	id := anyVersion.Draw(t, "version") + rapid.SampledFrom([]string{".1", ".2"}).Draw(t, "number")
+	m.add(id, rapid.SampledFrom([]int{100, 100, 1, 900}).Draw(t, "weight"))
+	m.check(t, "instance")
 }
 
-func (m *model) add(id string) {
-	i := instanceOf(id[:1], id)
+func (m *model) add(id string, weight int) {
+	i := instanceOf(id)
+	i.Weight = weight
 	i.Lease = &registry.Lease{TTL: registry.Duration(24 * time.Hour)}
 	m.must(send(m.cluster, apiclient.Register(i)))
 	m.setHealth(id, registry.Healthy)
-	m.instances[id] = &modelInstance{healthy: true}
+	m.instances[id] = modelInstance{weight: weight, healthy: true}
 }
 
-func (m *model) stopInstance(t *rapid.T) {
+func (m *model) deploy(t *rapid.T) {
+	m.failing = rapid.SampledFrom([]string{"", "", "a", "b", "cd"}).Draw(t, "failing")
+	m.startInstance(t)
+	m.wait(t, rapid.IntRange(1, 8).Draw(t, "readings"))
+}
+
+func (m *model) anyInstance(t *rapid.T) string {
 	if len(m.instances) == 0 {
 		t.Skip()
 	}
-	id := rapid.SampledFrom(slices.Sorted(maps.Keys(m.instances))).Draw(t, "id")
+	return rapid.SampledFrom(slices.Sorted(maps.Keys(m.instances))).Draw(t, "id")
+}
+
+func (m *model) stopInstance(t *rapid.T) {
+	id := m.anyInstance(t)
 	switch rapid.SampledFrom([]string{"stops", "crashes", "expires", "fails"}).Draw(t, "how") {
 	case "stops":
 		m.deregister(id)
@@ -114,231 +131,284 @@ func (m *model) stopInstance(t *rapid.T) {
 		expire := operation.ExpireLease{LeaseName: operation.LeaseName{Service: service, ID: id, Index: i.LeaseIndex}}
 		_, err = m.leader.Node.Decide(t.Context(), 0, []operation.Operation{expire})
 		m.must(err)
-		m.instances[id] = &modelInstance{expired: true}
+		m.instances[id] = modelInstance{expired: true}
 	case "fails":
-		m.setHealth(id, registry.Unhealthy)
-		m.instances[id].healthy = false
+		m.setHealthy(t, id, false)
 	}
-	if !m.runs(id[:1]) {
-		delete(m.replaced, id[:1])
-	}
+	m.check(t, "instance")
 }
 
-func (m *model) runs(version string) bool {
-	for id, i := range m.instances {
-		if id[:1] == version && !i.expired {
-			return true
-		}
-	}
-	return false
-}
-
-func (m *model) startRollout(version string) {
-	settings := registry.RolloutSettings{
-		Steps: []float64{50}, StepTime: registry.Duration(time.Second), MinCalls: 5,
-		MaxWait: registry.Duration(time.Minute),
-	}
-	before := m.policy().Split
-	withShare := slices.DeleteFunc(slices.Clone(versions), func(v string) bool {
-		return v == version || !m.runs(v) || before.Share(v) == 0
-	})
-	isServed := slices.ContainsFunc(versions, func(v string) bool { return m.isHealthy(v) && before.Share(v) > 0 })
-	if !m.accepted(m.start(version, settings)) || m.rollout().ID == m.announced.ID {
+func (m *model) setHealthy(t *rapid.T, id string, healthy bool) {
+	i := m.instances[id]
+	if i.expired {
 		return
 	}
-	delete(m.manual, version)
-	delete(m.rejected, version)
-	delete(m.replaced, version)
-
-	// The versions that have had the calls so far become the rest.
-	if len(withShare) == 1 && m.manual.Lists(withShare[0]) {
-		const byHand = math.MaxUint64
-		m.replaceRest(version, byHand)
-		delete(m.manual, withShare[0])
-	}
-	if !isServed {
-		maps.DeleteFunc(m.replaced, func(v string, _ uint64) bool { return m.isHealthy(v) })
-	}
+	m.setHealth(id, map[bool]registry.Status{true: registry.Healthy, false: registry.Unhealthy}[healthy])
+	i.healthy = healthy
+	m.instances[id] = i
+	m.check(t, "instance")
 }
 
-func (m *model) isHealthy(version string) bool {
-	for id, i := range m.instances {
-		if id[:1] == version && i.healthy {
-			return true
+func (m *model) flap(t *rapid.T) {
+	id := m.anyInstance(t)
+	m.setHealthy(t, id, false)
+	m.wait(t, rapid.IntRange(0, 1).Draw(t, "readings"))
+	m.setHealthy(t, id, true)
+}
+
+// outage makes some versions fail their calls or their health checks for a while.
+func (m *model) outage(t *rapid.T) {
+	versions := rapid.SampledFrom([]string{"a", "ab", "abcd"}).Draw(t, "versions")
+	failsChecks := rapid.Bool().Draw(t, "fails checks")
+	setHealthy := func(healthy bool) {
+		for _, id := range slices.Sorted(maps.Keys(m.instances)) {
+			if failsChecks && strings.Contains(versions, versionOf(id)) {
+				m.setHealthy(t, id, healthy)
+			}
 		}
 	}
-	return false
+	m.failing = versions
+	setHealthy(false)
+	m.wait(t, rapid.SampledFrom([]int{1, 5, 8}).Draw(t, "readings"))
+	m.failing = ""
+	setHealthy(true)
 }
 
-func (m *model) replaceRest(except string, by uint64) {
-	for _, v := range versions {
-		isRest := v != except && !m.manual.Lists(v) && !m.isHeldBack(v)
-		if isRest && m.runs(v) {
-			m.replaced[v] = by
-		}
-	}
-}
-
-func (m *model) runPipeline(t *rapid.T) {
-	version := anyVersion.Draw(t, "version")
-	m.startRollout(version)
-	m.check(t)
-	m.add(version + "1")
-	m.makeCalls(t)
-}
-
-func (m *model) makeCalls(t *rapid.T) {
-	broken := rapid.SampledFrom([]string{"", "", m.announced.Version, "a"}).Draw(t, "broken")
-	for range rapid.SampledFrom([]int{1, 4, 4, 7}).Draw(t, "readings") {
+// wait lets time pass, while a real balancer spreads calls.
+func (m *model) wait(t *rapid.T, readings int) {
+	for range readings {
 		var tries reports
+		baselineWorks := false
 		for id, calls := range m.balancedCalls() {
-			if id[:1] == broken {
-				tries = append(tries, failed(id[:1], calls))
+			if version := versionOf(id); strings.Contains(m.failing, version) {
+				tries = append(tries, failed(version, calls))
 			} else {
-				tries = append(tries, succeeded(id[:1], calls))
+				tries = append(tries, succeeded(version, calls))
+				baselineWorks = baselineWorks || m.states[version].Accepted()
 			}
 		}
 		m.report(tries...)
 		time.Sleep(5 * time.Second)
-		m.check(t)
-	}
-}
 
-func (m *model) changeSplit(t *rapid.T) {
-	next := maps.Clone(m.manual)
-	if rapid.Bool().Draw(t, "clear") {
-		clear(next)
-	}
-	next[anyVersion.Draw(t, "version")] = anyShare.Draw(t, "share")
-	if m.accepted(m.setSplit(next)) {
-		m.setManual(next)
-	}
-}
-
-func (m *model) apply(t *rapid.T) {
-	policy := registry.Policy{Retries: new(rapid.IntRange(0, 2).Draw(t, "retries"))}
-	if rapid.Bool().Draw(t, "with a split") {
-		policy.Split = split{anyVersion.Draw(t, "version"): anyShare.Draw(t, "share")}
-	}
-	encoded, err := json.Marshal(policy)
-	m.must(err)
-	var set files.Set
-	m.must(set.Add("file", fmt.Appendf(nil, "owner: git\npolicies: {payments: %s}", encoded)))
-	_, err = set.Apply(t.Context(), m.client, files.Options{})
-	if policy.Split == nil {
-		m.must(err)
-	} else if m.accepted(err) {
-		m.setManual(policy.Split)
-	}
-}
-
-func (m *model) setManual(shares split) {
-	m.manual = split{}
-	for version, share := range shares {
-		if share > 0 {
-			delete(m.rejected, version)
-			delete(m.replaced, version)
+		if m.weightOf(isCanary) > 0 && m.weightOf(registry.RolloutState.Accepted) > 0 {
+			m.comparedFor += 5 * time.Second
 		}
-		isCanary := m.announced.State.Active() && version == m.announced.Version
-		if !m.isHeldBack(version) && !isCanary {
-			m.manual[version] = share
+		// If only some accepted versions fail, the baseline may or may not fail most calls.
+		someFail := slices.ContainsFunc(tries, func(t api.TryReport) bool {
+			return t.Result.Failed() && m.states[t.Version].Accepted()
+		})
+		if m.downFor += 5 * time.Second; baselineWorks && !someFail {
+			m.downFor = 0
 		}
+		m.check(t, "time")
 	}
 }
 
-func (m *model) isHeldBack(version string) bool {
-	return m.rejected[version] || m.replaced[version] != 0
-}
-
-func (m *model) deletePolicy(*rapid.T) {
-	if !m.accepted(send(m.cluster, apiclient.DeletePolicy(m.policy(), 0))) || m.announced.State.Active() {
+func (m *model) command(t *rapid.T) {
+	actions := []api.RolloutAction{api.RolloutAbort, api.RolloutPromote, api.RolloutRetry}
+	action := rapid.SampledFrom(actions).Draw(t, "action")
+	version := anyVersion.Draw(t, "version")
+	if !m.wasApplied(m.change(action, version)) {
+		m.check(t, "nothing")
 		return
 	}
-	clear(m.manual)
-	if len(m.instances) == 0 { // The service is gone.
-		clear(m.rejected)
+	m.check(t, string(action)+" "+version)
+
+	state := m.states[version]
+	hasEffect := map[api.RolloutAction]bool{
+		api.RolloutAbort:   state == registry.RolloutRolledBack,
+		api.RolloutPromote: state.Accepted(),
+		api.RolloutRetry:   state != registry.RolloutRolledBack,
+	}
+	if !hasEffect[action] {
+		t.Fatalf("after %s, version %s is %q", action, version, state)
 	}
 }
 
-// followVerdict updates the model if a rollout has ended since the last call.
-func (m *model) followVerdict() {
-	r := m.rollout()
-	isNew := r.ID != m.announced.ID || r.State != m.announced.State
-	m.announced = r
-	switch {
-	case !isNew || r.ID == 0 || r.State.Active():
-	case r.State == registry.RolloutPromoted:
-		m.replaceRest(r.Version, r.ID)
-	case r.Share == 0:
-		m.rejected[r.Version] = true
-		delete(m.manual, r.Version)
-		maps.DeleteFunc(m.replaced, func(_ string, by uint64) bool { return by == r.ID })
+func (m *model) changePolicy(t *rapid.T) {
+	event := "nothing"
+	changes := []string{"enable", "enable", "disable", "split", "apply", "delete"}
+	switch change := rapid.SampledFrom(changes).Draw(t, "change"); change {
+	case "enable":
+		wasDisabled := new(m.policy()).RolloutDuration() == 0
+		m.must(m.setPolicy(registry.Policy{AutoRollout: new(registry.Duration(modelDuration))}))
+		if wasDisabled {
+			event = change
+		}
+	case "disable":
+		m.must(m.enable(0))
+		event = change
+	case "split":
+		m.wasApplied(m.setPolicy(registry.Policy{Split: registry.Split{anyVersion.Draw(t, "version"): 30}}))
+	case "apply":
+		var set files.Set
+		m.must(set.Add("file", []byte("owner: git\npolicies: {payments: {retries: 1}}")))
+		_, err := set.Apply(t.Context(), m.client, files.Options{})
+		m.must(err)
+	case "delete":
+		m.wasApplied(send(m.cluster, apiclient.DeletePolicy(m.policy(), 0)))
+	}
+	m.check(t, event)
+}
+
+func (m *model) changeLeader(t *rapid.T) {
+	m.elect()
+	m.comparedFor = 0
+	m.check(t, "nothing")
+}
+
+func (m *model) backupOrRestore(t *rapid.T) {
+	if m.backupData == nil {
+		m.backupData, m.backupInstances = m.backup(), maps.Clone(m.instances)
+		return
+	}
+	m.restore(m.backupData)
+	m.backupData, m.instances = nil, m.backupInstances
+	m.check(t, "disable")
+	if rapid.Bool().Draw(t, "enables again") && m.wasApplied(m.enable(modelDuration)) {
+		m.check(t, "enable")
 	}
 }
 
-func (m *model) check(t *rapid.T) {
-	m.followVerdict()
-	m.checkSplit(t)
-	m.checkCalls(t, "the balancer", m.balancedCalls())
-	listed := m.listedByConsul()
-	m.checkCalls(t, "Consul's API", listed)
+func isCanary(s registry.RolloutState) bool { return s == registry.RolloutRunning }
 
-	var hasCanary, hasOther bool
-	for id := range listed {
-		hasCanary = hasCanary || id[:1] == m.announced.Version
-		hasOther = hasOther || id[:1] != m.announced.Version
-	}
-	if m.announced.State == registry.RolloutRunning && hasCanary && hasOther {
-		t.Fatalf("Consul's API lists the canary beside another version: %v", listed)
-	}
-}
-
-// checkSplit fails if a release has left anything else behind.
-func (m *model) checkSplit(t *rapid.T) {
-	want := maps.Clone(m.manual)
-	for _, version := range versions {
-		if m.isHeldBack(version) {
-			want[version] = 0
+// weightOf returns the total weight of the healthy instances whose versions have a selected state.
+func (m *model) weightOf(selected func(registry.RolloutState) bool) (weight int) {
+	for id, i := range m.instances {
+		if i.healthy && selected(m.states[versionOf(id)]) {
+			weight += i.weight
 		}
 	}
-	r := m.announced
-	if r.State.Active() || (r.State == registry.RolloutUndecided && r.Share > 0) {
-		want[r.Version] = r.Share
-	}
-	m.wantSplit(want.String())
+	return weight
+}
 
+// check follows an event, which is "instance", "time", "enable", "disable", "nothing", or a command with its version.
+func (m *model) check(t *rapid.T, event string) {
 	p := m.policy()
-	m.must(p.Validate())
-	if p.Rollout != nil {
-		m.must(p.Rollout.Validate())
-		listed := slices.Concat(p.Rollout.Replaced, p.Rollout.ReplacedEarlier, p.Rollout.Rejected)
-		if len(listed) != len(m.rejected)+len(m.replaced) {
-			t.Fatalf("the record lists %q, want %v and %v", listed, m.rejected, m.replaced)
+	before := m.states
+	m.states = map[string]registry.RolloutState{}
+	for _, r := range p.Rollouts {
+		if m.states[r.Version] != "" || (isCanary(r.State) && !p.Rollouts.IsCanary(r.Version)) {
+			t.Fatalf("a version has two records, or a rollout runs that is not the last one: %+v", p.Rollouts)
 		}
+		m.states[r.Version] = r.State
+		if r.State != before[r.Version] {
+			m.checkTransition(t, event, before[r.Version], r)
+		}
+	}
+	for version, state := range before {
+		if m.states[version] == "" && event != "disable" && event != "retry "+version {
+			t.Fatalf("%s has forgotten version %s, which was %s", event, version, state)
+		}
+	}
+
+	switch {
+	case event == "disable" && (p.RolloutDuration() > 0 || len(p.Rollouts) > 0):
+		t.Fatalf("automatic rollouts are still enabled: %+v", p)
+	case p.RolloutDuration() > 0 && len(p.Split) > 0:
+		t.Fatalf("the split has two owners: %+v", p)
+	case p.RolloutDuration() > 0:
+		m.checkCalls(t, &p)
+	}
+
+	if canary := p.Rollouts.Running(); canary == nil || canary.ID != m.canaryID {
+		m.canaryID, m.comparedFor, m.downFor = cmp.Or(canary, &registry.Rollout{}).ID, 0, 0
+	}
+	// The leader notices a rollout a moment after its start.
+	if m.comparedFor > modelDuration+10*time.Second {
+		t.Fatalf("both sides have been healthy for %s, and the rollout has not ended", m.comparedFor)
 	}
 }
 
-func (m *model) checkCalls(t *rapid.T, caller string, calls map[string]uint64) {
-	healthy := map[string]bool{}
-	hasAlternative := false
-	for id, i := range m.instances {
-		if i.healthy {
-			healthy[id[:1]] = true
-			hasAlternative = hasAlternative || !m.rejected[id[:1]]
-		}
+// checkTransition fails unless an event may take a version from one state to that of a record.
+func (m *model) checkTransition(t *rapid.T, event string, from registry.RolloutState, to registry.Rollout) {
+	code := to.Reason.Code
+	var allowed bool
+	switch {
+	case event == "promote "+to.Version:
+		allowed = to.State == registry.RolloutPromoted
+	case event == "abort "+to.Version:
+		allowed = to.State == registry.RolloutRolledBack && m.hasHealthyBaselineBesides(to.Version)
+	case event == "enable":
+		allowed = to.State == registry.RolloutSkipped
+	case from == "" && event == "instance", from == registry.RolloutRolledBack && event == "retry "+to.Version:
+		allowed = isCanary(to.State) || (code == registry.VerdictNoBaseline && !m.hasRegisteredBaseline(to.Version))
+	case from != registry.RolloutRunning: // Only an operator changes a verdict.
+	case event != "time":
+		allowed = code == registry.VerdictSuperseded && event != "nothing"
+	case code == registry.VerdictBaselineUnhealthy, code == registry.VerdictBaselineFailing:
+		allowed = m.downFor >= registry.RolloutGracePeriod // A short fault accepts nothing.
+	case to.State.Accepted():
+		allowed = m.comparedFor >= modelDuration-5*time.Second && to.Reason.Canary.Failed <= to.Reason.Canary.Calls/2
+	default:
+		allowed = true
 	}
-	if len(healthy) > 0 && len(calls) == 0 {
-		t.Fatalf("%s finds no instance", caller)
-	}
-	for id, i := range m.instances {
-		if calls[id] > 0 && m.rejected[id[:1]] && hasAlternative {
-			t.Fatalf("%s calls %s, which was rolled back: %v", caller, id, calls)
-		}
-		if calls[id] == 0 && i.healthy && len(healthy) == 1 {
-			t.Fatalf("%s does not call %s of the only healthy version: %v", caller, id, calls)
-		}
+	if !allowed {
+		t.Fatalf("%s took version %s from %q to %s (%s), after %s of comparison and %s without a baseline",
+			event, to.Version, from, to.State, code, m.comparedFor, m.downFor)
 	}
 }
+
+func (m *model) hasHealthyBaselineBesides(version string) bool {
+	return m.hasBaselineInstance(version, func(i modelInstance) bool { return i.healthy })
+}
+
+func (m *model) hasRegisteredBaseline(version string) bool {
+	return m.hasBaselineInstance(version, func(i modelInstance) bool { return !i.expired })
+}
+
+func (m *model) hasBaselineInstance(except string, selected func(modelInstance) bool) bool {
+	rollouts := m.policy().Rollouts
+	for id, i := range m.instances {
+		r := rollouts.Find(versionOf(id))
+		if r != nil && r.Version != except && r.State.Accepted() && selected(i) {
+			return true
+		}
+	}
+	return false
+}
+
+// checkCalls checks where a real balancer sends calls, and what Consul's API lists.
+func (m *model) checkCalls(t *rapid.T, p *registry.Policy) {
+	canaryWeight, baselineWeight := m.weightOf(isCanary), m.weightOf(registry.RolloutState.Accepted)
+	isCapped := canaryWeight > 0 && baselineWeight > 0 && p.Rollouts.Running().Cap > 0
+	calls, listed := m.balancedCalls(), m.listedByConsul()
+
+	var total, toCanary uint64
+	for id, i := range m.instances {
+		state := m.states[versionOf(id)]
+		isOut := state == registry.RolloutRolledBack && canaryWeight+baselineWeight > 0
+		shouldBeListed := i.healthy && !isOut && (!isCanary(state) || !isCapped)
+		switch {
+		case i.healthy && state == "":
+			t.Fatalf("%s is healthy, and its version has no record", id)
+		case isOut && calls[id] > 0:
+			t.Fatalf("the balancer calls %s, which was rolled back: %v", id, calls)
+		case shouldBeListed != (listed[id] > 0):
+			t.Fatalf("%s is %s, and Consul's API lists %v", id, state, listed)
+		case i.healthy && len(calls) == 0:
+			t.Fatalf("%s is healthy, and the balancer finds no instance", id)
+		case isCanary(state):
+			toCanary += calls[id]
+		}
+		total += calls[id]
+	}
+	if canaryWeight == 0 {
+		return
+	}
+
+	limit := 100 * float64(canaryWeight) / float64(canaryWeight+baselineWeight)
+	if isCapped {
+		limit = min(limit, registry.FirstStepCap)
+	}
+	const noise = 12 // percentage points; more than three standard deviations with balancedUsers
+	share, measured := m.rollout("").Share, 100*float64(toCanary)/float64(total)
+	if share > limit || share < limit-0.01 || measured > limit+noise {
+		t.Fatalf("the canary has a share of %g%% and got %g%% of the calls, want %g%%", share, measured, limit)
+	}
+}
+
+const balancedUsers = 200
 
 // fixedSource has one snapshot.
 type fixedSource struct {
@@ -354,7 +424,7 @@ func (s fixedSource) Watch(ctx context.Context, _ string) iter.Seq2[registry.Sna
 	}
 }
 
-// balancedCalls counts where a real balancer sends 40 calls, by ID.
+// balancedCalls counts where a real balancer sends calls, by ID.
 func (m *model) balancedCalls() map[string]uint64 {
 	ctx := m.t.Context()
 	found, err := apiclient.Do(ctx, m.client, apiclient.Discover(service, apiclient.Query{}))
@@ -371,7 +441,7 @@ func (m *model) balancedCalls() map[string]uint64 {
 	defer balancer.Close()
 
 	calls := map[string]uint64{}
-	for user := range 40 { // With keys, the choice of the version is not random.
+	for user := range balancedUsers { // With keys, the choice of the version is not random.
 		if call, err := balancer.Service(service).Acquire(ctx, lb.Query{Key: fmt.Sprint(user)}); err == nil {
 			calls[call.Instance().ID]++
 			call.Done(lb.Outcome{})

@@ -53,11 +53,16 @@ func (r *reading) addTries(rollouts registry.Rollouts, increases []calls.Increas
 
 func addToSide(t *tries, latencies *histogram, increase calls.Increase) {
 	var h histogram
+	var stalled float64
 	for bucket, count := range increase.Latencies {
-		h[bucket] = float64(count)
+		if callreport.UpperBound(bucket) > callreport.StallTime {
+			stalled += float64(count)
+		} else {
+			h[bucket] = float64(count)
+		}
 	}
 	count := float64(increase.Count)
-	stalled := min(h.above(registry.Duration(callreport.StallTime)), count)
+	stalled = min(stalled, count)
 	t.count += count
 	t.stalled += stalled
 	switch {

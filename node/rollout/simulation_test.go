@@ -10,28 +10,34 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api/callreport"
-	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
 
-// scenario is a service with six old instances and two new ones. Its calls arrive at random, and their latency is
-// log-normal, with a median of 20 ms. Four callers report every 5 s, each at its own time.
+// scenario is a service with three old instances and a new one, and a rollout of the default duration. Its calls
+// arrive at random, and their latency is log-normal, with a median of 20 ms. Four callers report every 5 s, each at
+// its own time.
 type scenario struct {
-	rate   float64 // calls per second
-	failed float64 // the share of the calls that fail at any version
+	rate float64 // calls per second
 
-	minCalls int // 0 for the default
+	// These affect both versions.
+	failed     float64 // the share of the calls that fail
+	notFound   float64 // the share that gets 404
+	longPolls  float64 // the share that gets no response for a long time
+	slowRoutes float64 // the share that takes ten times as long
+	pauses     bool    // Each instance pauses for 0.5 s, on average every 100 s.
+	bursts     bool    // Calls fail during a pause.
+	blips      bool    // All instances fail together for 2 s, on average every 100 s.
+	outage     bool    // All instances fail together once, for 10 to 80 s.
 
-	stalls  bool // Each instance stalls for 0.5 s, on average every 100 s.
-	bursts  bool // Calls fail during a stall.
-	outages bool // All instances fail together for 2 s, on average every 100 s.
-	cold    bool // The new instances are five times slower in their first 15 s.
-
-	notFound float64 // the share of the calls that get 404 at any version
-
-	excess, slowdown float64 // of a bad version: the further share that fails, and the factor of the latency
+	// These affect only the new version.
+	cold     bool    // It is five times slower in its first 55 s.
+	excess   float64 // the further share that fails
+	hanging  float64 // the further share that gets no response
+	slowdown float64 // the factor of the latency
 }
+
+const simulatedInstances = 4 // The first one is the canary.
 
 // episodes are random periods. They begin every 100 s on average.
 type episodes struct{ begin, length float64 }
@@ -47,101 +53,137 @@ func (e *episodes) left(random *rand.Rand, now float64) float64 {
 	return e.begin + e.length - now
 }
 
+// simulation is one rollout. Its times are in seconds.
 type simulation struct {
 	scenario
-	random  *rand.Rand
-	age     time.Duration // at the last reading
-	now     float64       // of the next call, in seconds
-	stalled [8]episodes
-	outage  episodes
-	calls   float64 // at the new version
+	random   *rand.Rand
+	readings []reading // what the leader will get at each reading
+
+	paused                 [simulatedInstances]episodes
+	blip                   episodes
+	outageBegin, outageEnd float64
+
+	seconds            float64 // until the verdict
+	calls, outageCalls float64 // at the canary
 }
 
-// call makes one call, and adds it to a report.
-func (s *simulation) call(share float64, report *reading) {
-	group, latencies, instance := &report.tries.rest, &report.latencies.rest, 2+s.random.IntN(6)
-	latency, failed := 0.020*math.Exp(s.random.NormFloat64()/2), s.failed
-	if 100*s.random.Float64() < share {
-		s.calls++
-		group, latencies, instance = &report.tries.canary, &report.latencies.canary, s.random.IntN(2)
-		latency, failed = latency*cmp.Or(s.slowdown, 1), failed+s.excess
-		if s.cold && s.now < 15 {
+func newSimulation(sc scenario, seed int) *simulation {
+	s := &simulation{scenario: sc, random: rand.New(rand.NewPCG(uint64(seed), uint64(10*sc.rate))), blip: episodes{-2, 2}}
+	s.readings = make([]reading, 2*registry.DefaultRolloutDuration/readInterval)
+	for n := range s.paused {
+		s.paused[n] = episodes{-0.5, 0.5}
+	}
+	if sc.outage {
+		s.outageBegin = s.random.Float64() * registry.DefaultRolloutDuration.Seconds()
+		s.outageEnd = s.outageBegin + 10 + 70*s.random.Float64()
+	}
+	return s
+}
+
+func (s *simulation) happens(probability float64) bool {
+	return probability > 0 && s.random.Float64() < probability
+}
+
+// readingAt returns the reading that has a try which one of the callers has counted at a time.
+func (s *simulation) readingAt(now float64) *reading {
+	delay := float64(s.random.IntN(4)) / 4
+	return &s.readings[int(now/readInterval.Seconds()+delay)]
+}
+
+// call makes one call while the canary has a share in percent.
+func (s *simulation) call(now, share float64) {
+	isCanary := s.happens(share / 100)
+	inOutage := now >= s.outageBegin && now < s.outageEnd
+	instance := 1 + s.random.IntN(simulatedInstances-1)
+	latency, failed, stalled := 0.020*math.Exp(s.random.NormFloat64()/2), s.failed, s.longPolls
+	if isCanary {
+		instance = 0
+		latency, failed, stalled = latency*cmp.Or(s.slowdown, 1), failed+s.excess, stalled+s.hanging
+		if s.cold && now < 55 {
 			latency *= 5
 		}
+		s.calls++
+		if inOutage {
+			s.outageCalls++
+		}
 	}
-	stall := s.stalled[instance].left(s.random, s.now)
-	if s.stalls {
-		latency += stall
+	if s.happens(s.slowRoutes) {
+		latency *= 10
 	}
-	group.count++
-	if s.random.Float64() < failed || (s.bursts && stall > 0) || (s.outages && s.outage.left(s.random, s.now) > 0) {
-		group.failed++
-	} else if s.notFound > 0 && s.random.Float64() < s.notFound {
-		group.clientErrors++
-	} else {
-		group.successful++
-		latencies[callreport.BucketOf(time.Duration(latency*float64(time.Second)))]++
+	pause := s.paused[instance].left(s.random, now)
+	if s.pauses {
+		latency += pause
+	}
+
+	var try tries
+	switch {
+	case s.happens(stalled):
+		try.stalled = 1
+		latency = callreport.StallTime.Seconds() + 0.001
+	case s.happens(failed), inOutage, s.bursts && pause > 0, s.blips && s.blip.left(s.random, now) > 0:
+		try.failed = 1
+	case s.happens(s.notFound):
+		try.clientErrors = 1
+	default:
+		try.successful = 1
+	}
+	try.count = 1
+
+	r := s.readingAt(now + latency)
+	side, latencies := &r.tries.baseline, &r.latencies.baseline
+	if isCanary {
+		side, latencies = &r.tries.canary, &r.latencies.canary
+	}
+	*side = side.plus(try)
+	latencies[callreport.BucketOf(time.Duration(latency*float64(time.Second)))] += try.successful
+}
+
+func (s *simulation) run() verdict {
+	j := judge{duration: registry.DefaultRolloutDuration}
+	canary := registry.Rollout{Cap: registry.FirstStepCap}
+	now := s.random.ExpFloat64() / s.rate
+	for n := 0; ; n++ {
+		share := canary.Share(1, simulatedInstances-1)
+		for s.seconds += readInterval.Seconds(); now < s.seconds; now += s.random.ExpFloat64() / s.rate {
+			s.call(now, share)
+		}
+		r := s.readings[n]
+		r.canaryHealthy, r.baselineHealthy, r.share = true, true, share
+		j.add(r)
+		if v := j.decide(); v.state != "" {
+			return v
+		}
+		if j.elapsed >= j.firstStep() {
+			canary.Cap = 0
+		}
 	}
 }
 
-// isPromoted runs one rollout.
-func (s *simulation) isPromoted() bool {
-	r := &registry.Rollout{Version: "new"}
-	r.RolloutSettings = registry.RolloutSettings{MinCalls: s.minCalls}.WithDefaults()
-	s.now = s.random.ExpFloat64() / s.rate
-	for _, r.Share = range r.Plan() {
-		r.Step++
-		present := newStep(&registry.Policy{Rollout: r, Split: registry.Split{"new": r.Share}})
-		if s.runStep(present) != fsm.Proceed {
-			return false
-		}
-		r.Canary, r.Rest = present.figures()
-	}
-	return true
-}
-
-// runStep returns the action that ends a step.
-func (s *simulation) runStep(present *step) fsm.RolloutAction {
-	var reported, late reading
-	for {
-		reported, late = late, reading{}
-		reported.healthyCanaries, reported.healthyRest = 2, 6
-		s.age += readInterval
-		for end := s.age.Seconds(); s.now < end; s.now += s.random.ExpFloat64() / s.rate {
-			if lastReport := end - float64(s.random.IntN(4))*readInterval.Seconds()/4; s.now < lastReport {
-				s.call(present.rollout.Share, &reported)
-			} else {
-				s.call(present.rollout.Share, &late)
-			}
-		}
-		present.add(&reported)
-		if d := present.decide(s.age); d.action != fsm.Wait {
-			return d.action
-		}
-	}
-}
-
-// run returns how many rollouts have gone back.
-// It prints that, with the medians of their time and of the calls at the new version.
-func (sc scenario) run(name string, rollouts int) (back int) {
+// passed returns the percentage of the rollouts that have accepted the version. It prints that, with the medians of
+// their time and of the calls at the new version. It leaves out the rollouts in which an outage has hit at least half
+// of the canary's calls.
+func (sc scenario) passed(name string, rollouts int) float64 {
 	var seconds, calls []float64
-	for n := range rollouts {
-		s := simulation{
-			scenario: sc, random: rand.New(rand.NewPCG(uint64(n), uint64(sc.rate))), outage: episodes{-2, 2},
+	accepted := 0
+	codes := map[registry.RolloutReasonCode]int{}
+	for seed := 0; len(seconds) < rollouts; seed++ {
+		s := newSimulation(sc, seed)
+		v := s.run()
+		if s.outageCalls > 0 && s.outageCalls >= s.calls/2 {
+			continue
 		}
-		for i := range s.stalled {
-			s.stalled[i] = episodes{-0.5, 0.5}
+		if v.state.Accepted() {
+			accepted++
 		}
-		if !s.isPromoted() {
-			back++
-		}
-		seconds, calls = append(seconds, s.age.Seconds()), append(calls, s.calls)
+		codes[v.reason.Code]++
+		seconds, calls = append(seconds, s.seconds), append(calls, s.calls)
 	}
 	slices.Sort(seconds)
 	slices.Sort(calls)
-	fmt.Printf("%5g calls/s, %3g%% fail, %-22s %4d of %d went back; median %4.0f s, %6.0f calls\n",
-		sc.rate, 100*sc.failed, name+":", back, rollouts, seconds[rollouts/2], calls[rollouts/2])
-	return back
+	percent := 100 * float64(accepted) / float64(rollouts)
+	fmt.Printf("%5g calls/s, %3g%% fail, %-20s %5.1f%% passed; median %3.0f s, %5.0f calls; %v\n",
+		sc.rate, 100*sc.failed, name+":", percent, seconds[rollouts/2], calls[rollouts/2], codes)
+	return percent
 }
 
 // TestSimulation has fixed seeds. `scripts/long.sh rollouts` runs it with 1,000 rollouts for each scenario, and with
@@ -149,34 +191,47 @@ func (sc scenario) run(name string, rollouts int) (back int) {
 func TestSimulation(t *testing.T) {
 	testutil.SkipSlowWithRace(t)
 	rollouts := int(testutil.EnvNumber(t, "MUSTER_SIMULATED_ROLLOUTS", 0))
-	rates := []float64{0.2, 1, 10, 100, 1000}
+	rates := []float64{0.2, 1, 3, 10, 100, 1000}
 	failures := []float64{0, 0.005, 0.05}
 	if rollouts == 0 {
 		rollouts, rates, failures = testutil.ShortOr(4, 20), []float64{0.2, 100}, []float64{0.005}
 	}
+
+	// A limit applies from a rate on, because little traffic shows little.
+	type limit struct{ fromRate, minPassed, maxPassed float64 }
+	good, shownOnly := limit{0, 99, 100}, limit{0, 0, 100}
 	for _, test := range []struct {
 		name string
 		scenario
-		minBack, maxBack int // percent
+		limit
 	}{
-		{"steady", scenario{}, 0, 1},
-		{"stalls, cold start", scenario{stalls: true, cold: true}, 0, 1},
-		{"common outages", scenario{stalls: true, outages: true}, 0, 1},
-		{"bursts of failures", scenario{stalls: true, cold: true, bursts: true}, 0, 1},
-		// At 0.2 calls a second, the successful calls alone take two thirds of --max-wait.
-		{"a third gets 404", scenario{stalls: true, notFound: 0.3}, 0, 2},
-		{"2% more fail", scenario{stalls: true, excess: 0.02}, 0, 100}, // only to show the limits
-		{"2% more, 1,000 calls", scenario{stalls: true, excess: 0.02, minCalls: 1000}, 0, 100},
-		{"10% more fail", scenario{stalls: true, excess: 0.1}, 99, 100},
-		{"all fail", scenario{stalls: true, excess: 1}, 100, 100},
-		{"three times slower", scenario{stalls: true, slowdown: 3}, 100, 100},
+		{"steady", scenario{}, good},
+		{"pauses, warm-up", scenario{pauses: true, cold: true}, good},
+		{"short outages", scenario{pauses: true, blips: true}, good},
+		{"a long outage", scenario{pauses: true, outage: true}, good},
+		{"bursts of failures", scenario{pauses: true, cold: true, bursts: true}, good},
+		{"a third gets 404", scenario{pauses: true, notFound: 0.3}, good},
+		{"long polls", scenario{pauses: true, longPolls: 0.3}, good},
+		{"slow routes", scenario{pauses: true, slowRoutes: 0.45}, good},
+
+		{"all fail", scenario{pauses: true, excess: 1}, limit{0, 0, 0}},
+		{"all hang", scenario{pauses: true, hanging: 1}, limit{0, 0, 0}},
+		{"a third hangs", scenario{pauses: true, hanging: 0.33}, limit{3, 0, 0}},
+		{"three times slower", scenario{pauses: true, slowdown: 3}, limit{3, 0, 0}},
+		{"10% more fail", scenario{pauses: true, excess: 0.1}, limit{10, 0, 0}},
+		{"2% more fail", scenario{pauses: true, excess: 0.02}, shownOnly},
 	} {
 		for _, test.rate = range rates {
 			t.Run(fmt.Sprintf("%s/rate=%g", test.name, test.rate), func(t *testing.T) {
 				for _, test.failed = range failures {
-					back := test.run(test.name, rollouts)
-					if 100*back < test.minBack*rollouts || 100*back > test.maxBack*rollouts {
-						t.Errorf("%d of %d went back, want %d to %d%%", back, rollouts, test.minBack, test.maxBack)
+					passed := test.passed(test.name, rollouts)
+					want := test.limit
+					if test.outage && test.rate < 1 && test.failed > 0.01 {
+						// The canary gets nine calls. If the outage hits four, one ordinary failure makes it most.
+						want.minPassed = 98
+					}
+					if test.rate >= want.fromRate && (passed < want.minPassed || passed > want.maxPassed) {
+						t.Errorf("%g%% passed, want %g to %g%%", passed, want.minPassed, want.maxPassed)
 					}
 				}
 			})

@@ -42,6 +42,13 @@ func (s sides) plus(other sides) sides {
 
 func (s sides) count() float64 { return s.canary.count + s.baseline.count }
 
+// onlyCanaryHangs reports whether every try of the canary has stalled or failed, while most of the
+// baseline's have not. So these are not long polls, even if they are too few for a statistical test.
+func (s sides) onlyCanaryHangs() bool {
+	hangs := s.canary.count > 0 && s.canary.failures() == s.canary.count
+	return hangs && s.baseline.failures() < s.baseline.count/2
+}
+
 // excess returns by how much the counted part of the canary's tries exceeds the baseline's, from -1 to 1.
 func (s sides) excess(counted func(tries) float64) float64 {
 	return counted(s.canary)/max(s.canary.count, 1) - counted(s.baseline)/max(s.baseline.count, 1)

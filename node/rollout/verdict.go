@@ -163,6 +163,8 @@ func (j *judge) finalVerdict() verdict {
 	switch {
 	case j.total.canary.failsMost():
 		return j.rollBack(registry.VerdictMostFailed)
+	case j.total.onlyCanaryHangs():
+		return j.rollBack(registry.VerdictFailures)
 	case j.latencies.hasSlowMedian():
 		return j.rollBack(registry.VerdictSlowMedian)
 	case j.crashesMore():

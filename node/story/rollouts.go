@@ -43,7 +43,7 @@ func RolloutReason(r registry.RolloutReason) string {
 		return fmt.Sprintf("it did no worse than the baseline, with %d of %d calls successful",
 			canary.Successful, canary.Calls)
 	case registry.VerdictManual:
-		return "promoted on request"
+		return "accepted on request"
 
 	case registry.VerdictAlreadyRunning:
 		return "it was running when automatic rollouts were enabled"

@@ -106,14 +106,10 @@ func (s *script) failStart(version, id string, status int) {
 	s.history = s.index.RecordFailedStart(s.history, s.origin(), start, s.instances[id])
 }
 
-func (s *script) rollout(version string, state registry.RolloutState, share float64) {
-	r := &registry.Rollout{Version: version, State: state, Share: share}
-	r.ID = uint64(version[0])
-	r.Step = int(share)
+func (s *script) rollout(version string, state registry.RolloutState) {
+	r := registry.Rollout{Version: version, State: state}
 	r.Reason.Code = "the reason"
-	next := &registry.Policy{Service: "p", Rollout: r}
-	s.history = s.index.RecordRollout(s.history, s.origin(), s.policy, next)
-	s.policy = next
+	s.history = s.index.RecordRollout(s.history, s.origin(), "p", r)
 }
 
 func (s *script) setPolicy(next registry.Policy) {
@@ -166,29 +162,31 @@ func wantStory(t *testing.T, want string, run func(s *script)) {
 
 func TestTwoReleasesAreNotAddedUp(t *testing.T) {
 	wantStory(t, `
-		00:00 release | p 2 began its rollout, and had 25% of the calls after 6 seconds
+		00:00 release | p 2 began its rollout
 		00:01 change | p 2 started on 2 machines
-		00:07 rollback | p 2 rolled back: the reason
-		00:08 change | p 2: 2 instances stopped
-		00:10 release | p 3 began its rollout
-		00:11 change | p 3: p4 started
-		00:13 release | p 3 promoted: the reason
-		00:14 change | p 3 started on 2 machines
-		00:18 change | p 1: p1 stopped
+		00:05 rollback | p 2 rolled back: the reason
+		00:06 change | p 2: 2 instances stopped
+		00:08 release | p 3 began its rollout
+		00:09 change | p 3: p4 started
+		00:11 release | p 3 promoted: the reason
+		00:12 change | p 3 started on 2 machines
+		00:16 change | p 1: p1 stopped
+		00:17 release | p 2 is retried, so it is no longer rejected
+		00:18 release | p 2 accepted without a comparison: the reason
 		2 releases and 1 rollback`,
 		func(s *script) {
-			s.rollout("2", registry.RolloutWaiting, 0)
+			s.rollout("2", registry.RolloutRunning)
 			s.start("2", "p4", "p5")
-			s.rollout("2", registry.RolloutRunning, 5)
-			s.rollout("2", registry.RolloutRunning, 25)
-			s.rollout("2", registry.RolloutRolledBack, 0)
+			s.rollout("2", registry.RolloutRolledBack)
 			s.stop("p4")
 			s.stop("p5")
-			s.rollout("3", registry.RolloutWaiting, 0)
+			s.rollout("3", registry.RolloutRunning)
 			s.start("3", "p4")
-			s.rollout("3", registry.RolloutPromoted, 100)
+			s.rollout("3", registry.RolloutPromoted)
 			s.start("3", "p5", "p6")
 			s.stop("p1")
+			s.rollout("2", "")
+			s.rollout("2", registry.RolloutSkipped)
 		})
 }
 
@@ -222,7 +220,7 @@ func TestUpgradeBeforeItsRolloutIsOneRelease(t *testing.T) {
 		1 release`,
 		func(s *script) {
 			s.start("2", "p1")
-			s.rollout("2", registry.RolloutWaiting, 0)
+			s.rollout("2", registry.RolloutRunning)
 		})
 }
 
@@ -235,9 +233,9 @@ func TestPeriodInventsNoRelease(t *testing.T) {
 		00:05 change | p 1: p5 started
 		1 release and 1 rollback`,
 		func(s *script) {
-			s.rollout("2", registry.RolloutWaiting, 0)
+			s.rollout("2", registry.RolloutRunning)
 			s.start("2", "p4")
-			s.rollout("2", registry.RolloutRolledBack, 0)
+			s.rollout("2", registry.RolloutRolledBack)
 			s.stop("p4")
 			s.start("1", "p5")
 		})
@@ -398,7 +396,7 @@ func TestPoliciesAndNodes(t *testing.T) {
 
 func TestEveryReasonOfARolloutHasAMessage(t *testing.T) {
 	for _, code := range registry.RolloutReasonCodes() {
-		if RolloutReason("2", registry.RolloutUndecided, registry.RolloutReason{Code: code}) == string(code) {
+		if RolloutReason(registry.RolloutReason{Code: code}) == string(code) {
 			t.Errorf("%s has no message", code)
 		}
 	}

@@ -77,7 +77,7 @@ func sampleRecords() []Record {
 		{Field: FieldRoutes},
 	}
 	figures := registry.RolloutFigures{
-		Calls: 1, Successful: 2, Failed: 3, ClientErrors: 4, Crashes: 5, Median: 6, P90: 7,
+		Calls: 1, Successful: 2, Failed: 3, ClientErrors: 4, Crashes: 5, Median: 6, P90: 7, Stalled: 8,
 	}
 	return []Record{
 		&Transition{
@@ -91,8 +91,8 @@ func sampleRecords() []Record {
 		},
 		&PolicyChange{Header: header, Deleted: true, Changes: changes},
 		&RolloutChange{
-			Header: header, Version: "v", Stage: StagePromoted, Share: 7.5,
-			Reason: registry.RolloutReason{Code: registry.VerdictPassed, Canary: figures, Rest: figures, Period: 8},
+			Header: header, Version: "v", Stage: StagePromoted,
+			Reason: registry.RolloutReason{Code: registry.VerdictPassed, Canary: figures, Baseline: figures, SupersededBy: "w"},
 		},
 		&IncidentChange{Header: header, Incident: Incident{
 			Service: "s", Ended: true, Begin: 4, End: 5, Calls: 6, FailedCalls: 7, Incomplete: true, CallsStopped: true,

@@ -34,7 +34,7 @@ const (
 const (
 	transitionBytes     = 320
 	policyChangeBytes   = 224
-	rolloutChangeBytes  = 416
+	rolloutChangeBytes  = 448
 	incidentChangeBytes = 288
 	failoverBytes       = 224
 	clusterChangeBytes  = 160

@@ -185,7 +185,7 @@ func (r *recorder) incident(service string, at time.Time) {
 	}
 }
 
-// release records a rollout with four steps, which replaces ten instances that keep their IDs.
+// release records a rollout, which replaces ten instances that keep their IDs.
 func (r *recorder) release(service string, at time.Time) {
 	version := at.Format("2006.01.02-15.04.05")
 	passed := operation.UpdateCheck{Check: "http", Report: registry.Report{Status: registry.Healthy}}
@@ -204,18 +204,11 @@ func (r *recorder) release(service string, at time.Time) {
 		}
 	}
 
-	var old *registry.Policy
-	for step := range 6 {
-		rollout := &registry.Rollout{Version: version, State: registry.RolloutRunning}
-		rollout.Step = step
-		if step == 5 {
-			rollout.State = registry.RolloutPromoted
-			rollout.Reason = registry.RolloutReason{Code: registry.VerdictPassed}
-		}
-		next := &registry.Policy{Service: service, Rollout: rollout}
-		r.history = r.index.RecordRollout(r.history, r.origin(at), old, next)
-		old = next
-	}
+	rollout := registry.Rollout{Version: version, State: registry.RolloutRunning}
+	r.history = r.index.RecordRollout(r.history, r.origin(at), service, rollout)
+	rollout.State = registry.RolloutPromoted
+	rollout.Reason = registry.RolloutReason{Code: registry.VerdictPassed}
+	r.history = r.index.RecordRollout(r.history, r.origin(at), service, rollout)
 }
 
 func (r *recorder) of(service string) List {
@@ -240,7 +233,7 @@ func twoWeeks(released int) *recorder {
 func TestTwoWeeksOfReleasesAreKept(t *testing.T) {
 	for _, released := range []int{50, 1} { // The releases are spread over all services, or one has them all.
 		r := twoWeeks(released)
-		r.wantConsistent(t, 14*releasesPerDay*(30+6+2))
+		r.wantConsistent(t, 14*releasesPerDay*(30+2+2))
 		if since := r.of("").CompleteSince; !since.IsZero() {
 			t.Errorf("%d services: the history is complete only since %s", released, since)
 		}

@@ -53,6 +53,7 @@ var exampleValues = map[string]any{
 	"Instance.Checks[].Type":   registry.CheckGRPC,
 	"Instance.Checks[].Method": "HEAD",
 	"Instance.Checks[].Reason": registry.ReasonTimeout,
+	"Policy.AutoRollout":       new(registry.Duration(registry.DefaultRolloutDuration)),
 }
 
 // Field is a field of a [registry.Instance] or a [registry.Policy], at any depth, that has no fields of its own.

@@ -1,0 +1,227 @@
+package rollout_test
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/registry"
+)
+
+// want compares the records with a text such as "1:skipped/already_running 2:running/5%".
+func (c *cluster) want(records string) {
+	c.t.Helper()
+	var got []string
+	for _, r := range c.policy().Rollouts {
+		detail := string(r.Reason.Code)
+		if r.State == registry.RolloutRunning {
+			detail = fmt.Sprintf("%g%%", c.rollout(r.Version).Share)
+		}
+		got = append(got, fmt.Sprintf("%s:%s/%s", r.Version, r.State, detail))
+	}
+	if got := strings.Join(got, " "); got != records {
+		c.t.Fatalf("the records are\n%s, want\n%s", got, records)
+	}
+}
+
+func (c *cluster) wantError(err, want error, words string) {
+	c.t.Helper()
+	if !errors.Is(err, want) || !strings.Contains(err.Error(), words) {
+		c.t.Fatalf("got the error %v, want %v with %q", err, want, words)
+	}
+}
+
+// Each test begins with three instances of the accepted version 1.
+func TestTransitions(t *testing.T) {
+	const first = "1:skipped/already_running "
+	for name, test := range map[string]func(*cluster){
+		"the entry of the instance starts the rollout, and a good one takes two more": func(c *cluster) {
+			c.register("2")
+			i, err := c.leader.Machine.Catalog().State().Instance(service, "2")
+			c.must(err)
+			c.want(first + "2:running/5%")
+			time.Sleep(20 * time.Second)
+			c.want(first + "2:running/25%")
+			time.Sleep(time.Minute)
+			if id, last := c.rollout("2").ID, c.leader.Machine.Applied(); id != i.CreateIndex || last != id+2 {
+				c.t.Fatalf("the instance has the index %d, the rollout %d, and its verdict %d", i.CreateIndex, id, last)
+			}
+		},
+		"the end of a host's maintenance starts a rollout": func(c *cluster) {
+			setMaintenance := func(enabled bool) {
+				_, err := c.leader.Propose(c.t.Context(), fsm.HostMaintenanceChange{Host: "127.0.0.2", Enabled: enabled})
+				c.must(err)
+			}
+			setMaintenance(true)
+			i := instanceOf("2")
+			i.Address = "127.0.0.2"
+			c.must(send(c, apiclient.Register(i)))
+			c.want(strings.TrimSpace(first))
+			setMaintenance(false)
+			c.want(first + "2:running/5%")
+		},
+		"the first step ends when a baseline instance leaves": func(c *cluster) {
+			c.deregister("1.a")
+			c.register("2.a")
+			c.want(first + "2:running/5%")
+			c.deregister("1.b")
+			c.want(first + "2:running/50%")
+		},
+		"an instance that changes its version in place is capped": func(c *cluster) {
+			i := instanceOf("2")
+			i.ID = "1.a"
+			c.must(send(c, apiclient.Register(i)))
+			c.want(first + "2:running/5%")
+		},
+		"a flapping canary writes no policy": func(c *cluster) {
+			c.register("2.a", "2.b")
+			before := c.policy().ModifyIndex
+			c.setHealth("2.b", registry.Unhealthy)
+			c.setHealth("2.b", registry.Healthy)
+			if after := c.policy().ModifyIndex; after != before {
+				c.t.Fatalf("the index of the policy went from %d to %d", before, after)
+			}
+		},
+		"instances without a version are the baseline": func(c *cluster) {
+			i := instanceOf("unversioned")
+			i.Metadata = nil
+			c.must(send(c, apiclient.Register(i)))
+			for _, id := range []string{"1.a", "1.b", "1.c"} {
+				c.deregister(id)
+			}
+			c.register("2")
+			c.want(first + "2:running/5%")
+		},
+		"copies from another site start no rollout, and are no baseline": func(c *cluster) {
+			for _, id := range []string{"1.a", "1.b", "1.c"} {
+				c.deregister(id)
+			}
+			for _, version := range []string{"1", "7"} {
+				i := instanceOf(version)
+				i.ID = "cluster:west:" + version + "-5f0c1a2b"
+				c.must(send(c, apiclient.Register(i)))
+			}
+			c.register("2")
+			c.want(first + "2:skipped/no_baseline")
+		},
+		"a version without a baseline is skipped, even beside a rejected one": func(c *cluster) {
+			c.register("2")
+			c.must(c.change(api.RolloutAbort, "2"))
+			for _, id := range []string{"1.a", "1.b", "1.c"} {
+				c.deregister(id)
+			}
+			c.register("3")
+			c.want(first + "2:rolled_back/aborted 3:skipped/no_baseline")
+		},
+		"another version supersedes the canary": func(c *cluster) {
+			c.register("2.a", "2.b", "2.c", "3.a", "3.b", "3.c")
+			c.deregister("1.a")
+			c.register("4")
+			c.want(first + "2:rolled_back/superseded 3:skipped/superseded 4:running/5%")
+		},
+		"an old version can be aborted during a rollout, but not the last one": func(c *cluster) {
+			c.register("2")
+			c.must(c.change(api.RolloutPromote, "2"))
+			c.register("3")
+			c.must(c.change(api.RolloutAbort, "1"))
+			c.wantError(c.change(api.RolloutAbort, "2"), fault.ErrConflict, "no other accepted version")
+			c.want("1:rolled_back/aborted 2:promoted/manual 3:running/5%")
+		},
+		"a retry waits for a healthy instance": func(c *cluster) {
+			c.register("2")
+			c.must(c.change(api.RolloutAbort, "2"))
+			c.deregister("2")
+			c.must(c.change(api.RolloutRetry, "2"))
+			c.want(strings.TrimSpace(first))
+			c.register("2")
+			c.want(first + "2:running/5%")
+			c.wantError(c.change(api.RolloutRetry, "1"), fault.ErrConflict, "is accepted")
+			c.wantError(c.change(api.RolloutPromote, "9"), registry.ErrRolloutNotFound, "version=9")
+		},
+		"a decision about an earlier rollout is refused": func(c *cluster) {
+			c.register("2")
+			late := fsm.DecideRollout{Service: service, ID: c.rollout("2").ID, State: registry.RolloutPromoted}
+			c.must(c.change(api.RolloutAbort, "2"))
+			c.must(c.change(api.RolloutRetry, "2"))
+			_, err := c.leader.ProposeAsLeader(c.t.Context(), late)
+			c.wantError(err, registry.ErrPreconditionFailed, "has ended")
+			c.want(first + "2:running/5%")
+		},
+		"other changes of the policy keep the records": func(c *cluster) {
+			c.register("2")
+			c.must(c.setPolicy(registry.Policy{Retries: new(1)}))
+			c.must(send(c, apiclient.DeletePolicy(c.policy(), 0)))
+			err := c.setPolicy(registry.Policy{Split: registry.Split{"2": 0}})
+			c.wantError(err, fault.ErrConflict, "muster rollout abort")
+			c.want(first + "2:running/5%")
+		},
+		"a restore disables automatic rollouts": func(c *cluster) {
+			c.register("2")
+			if got := c.restore(c.backup()).RolloutsDisabled; !slices.Equal(got, []string{service}) {
+				c.t.Fatalf("the response names %q", got)
+			}
+			c.register("3")
+			c.want("")
+		},
+		"the record is bounded": func(c *cluster) {
+			for n := range 100 {
+				c.register(fmt.Sprint("stopped", n))
+				c.deregister(fmt.Sprint("stopped", n))
+			}
+			if all := c.policy().Rollouts; len(all) != 33 || !all.InBaseline("1") {
+				c.t.Fatalf("got %d records, want the last 32 and the running version", len(all))
+			}
+			for n := range 200 {
+				c.register(fmt.Sprintf("%0128d", n))
+			}
+			if all := c.policy().Rollouts; len(all) != 128 {
+				c.t.Fatalf("got %d records, want 128", len(all))
+			}
+			c.restore(c.backup()) // The largest record can still be loaded.
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				c := newCluster(t)
+				c.register("1.a", "1.b", "1.c")
+				c.must(c.enable(time.Minute))
+				test(c)
+			})
+		})
+	}
+}
+
+func TestRejectedInstanceIsFailingOnlyAsTheFallback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.register("1")
+		c.must(c.enable(time.Minute))
+		c.register("2")
+		c.must(c.change(api.RolloutAbort, "2"))
+		c.must(send(c, apiclient.ReportCalls(api.CallReport{
+			From: "shop", To: service, Period: registry.Duration(time.Second), Count: 2, Failed: 2,
+			Instances: []api.InstanceFailures{{ID: "2", FailedTries: 2, Cause: "status 500", Failing: true}},
+		})))
+		isFailing := func() bool {
+			calls, err := apiclient.Do(t.Context(), c.client, apiclient.ListCalls(service, time.Minute))
+			c.must(err)
+			return calls.Body.Services[0].Instances[0].Failing
+		}
+
+		if isFailing() {
+			t.Error("the instance is failing although it gets no calls")
+		}
+		c.deregister("1")
+		if !isFailing() {
+			t.Error("the instance is not failing although it gets all calls")
+		}
+	})
+}
