@@ -790,14 +790,20 @@ paths:
           description: The policy is stored, even if some watches have not confirmed it.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/PolicyResponse'}}}
-        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: the split would disturb a rollout, or leave every running version at 0.'}
+        '409':
+          $ref: '#/components/responses/Problem'
+          description: >-
+            `conflict`: the service would have both a split and automatic rollouts, or the split would leave every
+            running version at 0.
         '412': {$ref: '#/components/responses/PreconditionFailed'}
         default: {$ref: '#/components/responses/Problem'}
     delete:
       operationId: deletePolicy
       tags: [policies]
       summary: Delete the policy of a service
-      description: 'Permission: `write` on the service. The access rules stay if they are enforced, or if the caller is no operator. A rollout stays if it is active, or if the service has instances.'
+      description: >-
+        Permission: `write` on the service. The access rules stay if they are enforced, or if the caller is no operator.
+        Automatic rollouts stay enabled, and keep their verdicts.
       parameters:
         - *policyDrain
         - $ref: '#/components/parameters/If-Match'
@@ -818,10 +824,15 @@ paths:
     get:
       operationId: getRollout
       tags: [policies]
-      summary: Get the latest rollout of a service
+      summary: Get the rollout of a version
       description: >-
-        Without a leader, the figures lack the present step. Permission: `read` on the service, by a token or a certificate.
+        The policy field `auto_rollout` enables [rollouts](rollouts.md), and the first healthy instance of a new version
+        starts one. Permission: `read` on the service, by a token or a certificate.
       parameters:
+        - name: version
+          in: query
+          description: The `metadata.version`. The default is the version whose rollout started last.
+          schema: {type: string}
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
         - $ref: '#/components/parameters/max_stale'
@@ -832,16 +843,25 @@ paths:
           description: The rollout.
           headers: *readHeaders
           content: {application/json: {schema: {$ref: '#/components/schemas/Rollout'}}}
-        '404': {$ref: '#/components/responses/Problem', description: '`rollout_not_found`.'}
+        '404': &noRollout
+          $ref: '#/components/responses/Problem'
+          description: >-
+            `policy_not_found`: automatic rollouts are disabled. `rollout_not_found`: the version is new, and has no
+            healthy instance.
         default: {$ref: '#/components/responses/Problem'}
-    put:
-      operationId: startRollout
+
+  /v1/rollouts/{service}/abort:
+    parameters:
+      - $ref: '#/components/parameters/service'
+    post:
+      operationId: abortRollout
       tags: [policies]
-      summary: Begin or join a rollout
+      summary: Reject a version
       description: >-
-        The leader runs the [rollout](rollouts.md). The service need not exist. Nothing changes if the rollout of this version has not
-        ended, or has promoted it and there is nothing new to replace. Permission: `write` on the service.
+        Rejects the canary or an accepted version, which then gets calls only if no other version is healthy. Nothing
+        changes if it is already rejected. Permission: `write` on the service.
       parameters:
+        - *policyDrain
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -849,33 +869,62 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/RolloutRequest'}}}
       responses:
         '200':
-          description: The rollout.
+          description: The version is rejected.
           headers: *headers
-          content: {application/json: {schema: {$ref: '#/components/schemas/Rollout'}}}
-        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: another rollout has not ended.'}
+          content: {application/json: {schema: {$ref: '#/components/schemas/RolloutResponse'}}}
+        '404': *noRollout
+        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: no other accepted version is healthy.'}
         default: {$ref: '#/components/responses/Problem'}
-    delete:
-      operationId: abortRollout
+
+  /v1/rollouts/{service}/promote:
+    parameters:
+      - $ref: '#/components/parameters/service'
+    post:
+      operationId: promoteRollout
       tags: [policies]
-      summary: Abort a rollout
+      summary: Accept a version
       description: >-
-        Rolls the version back, also after its promotion while a version that it has replaced runs. The record stays. Permission: `write`
+        Accepts the canary or a rejected version at once. Nothing changes if it is already accepted. Permission: `write`
         on the service.
       parameters:
-        - name: id
-          in: query
-          description: Abort only the rollout with this `id`.
-          schema: {$ref: '#/components/schemas/Index'}
         - *policyDrain
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/RolloutRequest'}}}
       responses:
         '200':
-          description: The version has a share of 0.
+          description: The version is accepted.
           headers: *headers
-          content: {application/json: {schema: {$ref: '#/components/schemas/Rollout'}}}
-        '404': {$ref: '#/components/responses/Problem', description: '`rollout_not_found`.'}
-        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: there is nothing to go back to, or the `id` differs.'}
+          content: {application/json: {schema: {$ref: '#/components/schemas/RolloutResponse'}}}
+        '404': *noRollout
+        default: {$ref: '#/components/responses/Problem'}
+
+  /v1/rollouts/{service}/retry:
+    parameters:
+      - $ref: '#/components/parameters/service'
+    post:
+      operationId: retryRollout
+      tags: [policies]
+      summary: Give a rejected version another rollout
+      description: >-
+        Forgets a rejected version, so that its rollout starts as soon as it has a healthy instance. Nothing changes if
+        it is the canary. Permission: `write` on the service.
+      parameters:
+        - *policyDrain
+        - $ref: '#/components/parameters/Idempotency-Key'
+        - $ref: '#/components/parameters/Muster-Cluster'
+      requestBody:
+        required: true
+        content: {application/json: {schema: {$ref: '#/components/schemas/RolloutRequest'}}}
+      responses:
+        '200':
+          description: The version is the canary, or new again.
+          headers: *headers
+          content: {application/json: {schema: {$ref: '#/components/schemas/RolloutResponse'}}}
+        '404': *noRollout
+        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: the version is accepted.'}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/cluster:
@@ -1809,7 +1858,7 @@ components:
         from: {$ref: '#/components/schemas/Name', description: 'The caller. If it is registered, the token needs `write` or `identity` on it.'}
         to: {$ref: '#/components/schemas/Name', description: The service. It need not be registered.}
         period: {$ref: '#/components/schemas/Duration', description: The time since the previous report. 1s to 5m.}
-        count: {type: integer, format: int64, minimum: 1, maximum: 10000000000}
+        count: {type: integer, format: int64, minimum: 0, maximum: 10000000000, description: It can be 0 only if there are `stalled` tries.}
         failed: {type: integer, format: int64, minimum: 0, description: A part of `count`. 0 by default.}
         latencies: {$ref: '#/components/schemas/Latencies'}
         retries: {type: integer, format: int64, minimum: 0, description: 'The tries after the first one of each call, also hedged ones.'}
@@ -1840,6 +1889,7 @@ components:
         policy: {type: integer, format: int64, minimum: 0, description: The `modify_index` of the policy that the caller has followed.}
         pinned: {type: boolean, description: The pin header of the policy has chosen the version.}
         retry: {type: boolean, description: The tries were not the first ones of their calls. Send it only with `policy`.}
+        stalled: {type: boolean, description: 'The tries still wait for their response headers after 15 s. Only a rollout counts them. Report them as `canceled` with a latency above 15 s, and again without `policy` when they end.'}
     InstanceFailures:
       type: object
       required: [id, failed_tries, cause, failing]
@@ -1900,7 +1950,12 @@ components:
           additionalProperties: {type: number, minimum: 0, maximum: 100}
           description: >-
             The percent of the calls for each `metadata.version`, in steps of 0.01. All other versions share the rest. A request can set 8
-            shares. A response also has those of `rollout`.
+            shares. It can't be set together with `auto_rollout`.
+        auto_rollout:
+          $ref: '#/components/schemas/Duration'
+          description: >-
+            Enables [automatic rollouts](rollouts.md), and is the duration of each one, from `10s` to `24h`. If it is
+            missing in a request, the value stays. `0s` disables them, and forgets all verdicts.
         sticky:
           type: object
           description: Calls with the same value go to the same version. Set one of the two fields.
@@ -1915,7 +1970,12 @@ components:
         access: {$ref: '#/components/schemas/Access', description: 'Ignored unless the caller is an operator. If it is missing, the rules stay. `{}` removes them.'}
         modify_index: {$ref: '#/components/schemas/Index', description: Ignored in a request.}
         split_since: {$ref: '#/components/schemas/Time', description: When the split was last changed. Ignored in a request.}
-        rollout: {$ref: '#/components/schemas/PolicyRollout', description: 'The latest rollout. In a request, it only marks the shares that the client does not set.'}
+        rollouts:
+          type: array
+          items: {$ref: '#/components/schemas/PolicyRollout'}
+          description: >-
+            The versions that the service remembers, in the order in which their rollouts started. Only the last one can
+            be running. Ignored in a request.
     Route:
       type: object
       description: The route with the longest prefix of the path applies. Missing settings are those of the policy.
@@ -1943,99 +2003,120 @@ components:
       type: object
       required: [version]
       properties:
-        version: {type: string, minLength: 1, maxLength: 128, description: The `metadata.version` of the new instances.}
-        steps: {type: array, maxItems: 20, items: {type: number}, description: 'Rising shares in percent. The default is 5, 25, 50.'}
-        step_time: {$ref: '#/components/schemas/Duration', description: The shortest time of a step. The default is `1m`.}
-        min_calls: {type: integer, minimum: 1, description: 'Successful calls to pass 50%, and again in the last step. The default is 200.'}
-        max_wait: {$ref: '#/components/schemas/Duration', description: 'For the whole rollout. The default is `2h`, and the limit `168h`.'}
+        version: {type: string, minLength: 1, maxLength: 128, description: The `metadata.version`.}
+    RolloutResponse:
+      type: object
+      required: [index]
+      properties:
+        index: {$ref: '#/components/schemas/Index'}
+        rollout:
+          $ref: '#/components/schemas/Rollout'
+          description: Absent after a retry if the version has no healthy instance.
+        confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
+        unconfirmed: {type: array, items: {type: string}, description: With `drain`. As for a deregistration.}
+    RolloutState:
+      type: string
+      enum: [running, promoted, skipped, rolled_back]
+      description: >-
+        The version is the canary while it is `running`. It is accepted if it is `promoted` or `skipped`, which means
+        that it was accepted without a comparison. It is rejected if it is `rolled_back`.
     RolloutSummary:
       type: object
-      required: [version, state, share, since]
+      required: [version, state, since]
       properties:
         version: {type: string}
-        state: {type: string, enum: [waiting, running, promoted, rolled_back, undecided]}
-        share: {type: number, description: The percent of the calls that the rollout has given the version.}
-        since: {$ref: '#/components/schemas/Time', description: When the state or the step last changed.}
+        state: {$ref: '#/components/schemas/RolloutState'}
+        share:
+          type: number
+          description: The percent of the calls that the canary gets. Absent if it is 0, and after the verdict.
+        since: {$ref: '#/components/schemas/Time', description: When the state last changed.}
     PolicyRollout:
-      allOf:
-        - $ref: '#/components/schemas/RolloutSummary'
-        - type: object
-          properties:
-            replaced: {type: array, items: {type: string}, description: The running versions that this promotion keeps at 0.}
-            replaced_earlier: {type: array, items: {type: string}, description: Likewise for earlier promotions.}
-            rejected: {type: array, items: {type: string}, description: 'The versions at 0 that were rolled back or undecided, the oldest first.'}
+      type: object
+      required: [version, state]
+      properties:
+        version: {type: string}
+        state: {$ref: '#/components/schemas/RolloutState'}
+        cap:
+          type: number
+          description: >-
+            The highest share of the canary in percent, only in the first step. Callers compute its fair share, which is
+            its part of the healthy instances by weight, and give it the lower of the two.
     Rollout:
       allOf:
         - $ref: '#/components/schemas/RolloutSummary'
         - type: object
-          required: [service, id, steps, step_time, min_calls, max_wait, plan, step, started_at, canary, rest]
+          required: [service, id, started_at]
           properties:
             service: {$ref: '#/components/schemas/Name'}
-            id: {$ref: '#/components/schemas/Index', description: The index at which it was started.}
-            steps: {type: array, items: {type: number}, description: As in the request.}
-            step_time: {$ref: '#/components/schemas/Duration'}
-            min_calls: {type: integer}
-            max_wait: {$ref: '#/components/schemas/Duration'}
-            plan: {type: array, items: {type: number}, description: 'The shares of all steps, with the last one.'}
-            step: {type: integer, description: 'The position in `plan`, from 1. It is 0 before the first step.'}
+            id: {$ref: '#/components/schemas/Index', description: The index at which the rollout started.}
+            started_at: {$ref: '#/components/schemas/Time'}
+            progress: {$ref: '#/components/schemas/RolloutProgress', description: Absent after the verdict.}
             reason: {$ref: '#/components/schemas/RolloutReason', description: For the verdict. Absent before.}
-            message: {type: string, description: 'The reason, for people. Its wording may change. Absent before the verdict.'}
-            waiting_for: {type: string, description: 'What keeps the rollout in its step, for people.'}
-            warning: {type: string, description: 'What needs attention, such as too few calls for a verdict.'}
-            started_at: {$ref: '#/components/schemas/Time', description: The history says by whom.}
-            canary: {$ref: '#/components/schemas/RolloutFigures', description: Of the version.}
-            rest: {$ref: '#/components/schemas/RolloutFigures', description: Of the versions without a share of their own.}
-            replaced: {type: array, items: {type: string}, description: The versions to which an abort would return after the promotion.}
-            previous_id: {$ref: '#/components/schemas/Index', description: Of the rollout before this one.}
-            previous_state: {type: string, enum: [promoted, rolled_back, undecided], description: 'Its verdict, for a client that was waiting for it.'}
-            confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
-            unconfirmed: {type: array, items: {type: string}, description: With `drain`. As for a deregistration.}
+            message: {type: string, description: 'The reason, for people. Its wording may change.'}
+            warning:
+              type: string
+              description: Why the rollout does not advance, or why a rejected version still gets calls. For people.
+    RolloutProgress:
+      type: object
+      description: '`elapsed` and the figures are what the present leader has seen. They are 0 if it does not respond.'
+      required: [step, elapsed, duration, canary, baseline]
+      properties:
+        step: {type: integer, minimum: 1, maximum: 2, description: 'The share is at most 5% in step 1.'}
+        elapsed:
+          $ref: '#/components/schemas/Duration'
+          description: The time in which both sides had a healthy instance. It advances every 5 s.
+        duration: {$ref: '#/components/schemas/Duration', description: 'When `elapsed` reaches it, the rollout ends.'}
+        canary: {$ref: '#/components/schemas/RolloutFigures'}
+        baseline: {$ref: '#/components/schemas/RolloutFigures'}
     RolloutReason:
       type: object
       description: |
         The rule that has ended a rollout, and the figures that it has compared. They can cover only the last calls.
 
-        | `code` | verdict | meaning | fields that matter |
+        | `code` | `state` | meaning | fields that matter |
         | --- | --- | --- | --- |
-        | `passed` | promoted | it has passed all steps | `canary.successful` |
-        | `first_version` | promoted | no other version is registered | |
-        | `only_version` | promoted | no other running version has a share | |
-        | `baseline_failing` | promoted or undecided | the rest fails more | `period` if undecided |
-        | `baseline_down` | promoted or undecided | the rest is not healthy | `period` if undecided |
-        | `failures` | rolled back | more of its calls fail | `calls` and `failed` of both |
-        | `client_errors` | rolled back | more of its calls get 4xx or fail | `calls`, `failed` and `client_errors` of both |
-        | `slow_median` | rolled back | it is slower | `median` of both |
-        | `slow_p90` | rolled back | its slow calls are slower | `p90` of both |
-        | `crashes` | rolled back | its instances crash or turn unhealthy | `crashes` of both |
-        | `unhealthy` | rolled back | it has had no healthy instance | `period` |
-        | `fails_alone` | rolled back | its calls get 4xx or fail while the rest is down | `calls`, `failed` and `client_errors` of `canary` |
-        | `aborted` | rolled back | a client has requested it; the history says which | |
-        | `no_instance` | undecided | no instance became healthy | `period` |
-        | `no_traffic` | undecided | no call was reported | `period` |
-        | `timeout` | undecided | `max_wait` has passed | `period`, `canary.successful` |
-        | `too_many_versions` | undecided | a split can't list all running versions | |
+        | `passed` | `promoted` | the last comparison found no fault | `calls` and `successful` of `canary` |
+        | `manual` | `promoted` | a client has requested it; the history says which | |
+        | `already_running` | `skipped` | it was running when automatic rollouts were enabled | |
+        | `no_baseline` | `skipped` | no instance of the baseline was registered | |
+        | `baseline_unhealthy` | `skipped` | the baseline had no healthy instance for 30 s | |
+        | `baseline_failing` | `skipped` | only the baseline failed most of its calls, for 30 s | |
+        | `no_traffic` | `skipped` | one side had no calls to compare | `calls` and `successful` of both |
+        | `failures` | `rolled_back` | more of its calls fail or stall | `calls`, `failed` and `stalled` of both |
+        | `client_errors` | `rolled_back` | more of its calls get 4xx, fail or stall | those, and `client_errors` |
+        | `most_failed` | `rolled_back` | most of its calls have failed | `calls` and `failed` of `canary` |
+        | `slow_median` | `rolled_back` | it is slower | `median` of both |
+        | `slow_p90` | `rolled_back` | its slow calls are slower | `p90` of both |
+        | `crashes` | `rolled_back` | its instances crash or turn unhealthy | `crashes` of both |
+        | `unhealthy` | `rolled_back` | it had no healthy instance for 30 s | |
+        | `aborted` | `rolled_back` | a client has requested it; the history says which | |
+        | `superseded` | `rolled_back` or `skipped` | another new version has started | `superseded_by` |
       required: [code]
       properties:
         code:
           type: string
-          enum: [passed, first_version, only_version, baseline_failing, baseline_down, failures, client_errors, slow_median, slow_p90,
-            crashes, unhealthy, fails_alone, aborted, no_instance, no_traffic, timeout, too_many_versions]
-        canary: {$ref: '#/components/schemas/RolloutFigures', description: Of the version. Absent if all are 0.}
-        rest: {$ref: '#/components/schemas/RolloutFigures', description: Of the versions that it was compared with. Absent if all are 0.}
-        period: {$ref: '#/components/schemas/Duration', description: The time limit that was reached.}
+          enum: [passed, manual, already_running, no_baseline, baseline_unhealthy, baseline_failing, no_traffic,
+            failures, client_errors, most_failed, slow_median, slow_p90, crashes, unhealthy, aborted, superseded]
+        canary: {$ref: '#/components/schemas/RolloutFigures', description: Absent if all are 0.}
+        baseline: {$ref: '#/components/schemas/RolloutFigures', description: Absent if all are 0.}
+        superseded_by: {type: string, description: The newer version.}
     RolloutFigures:
       type: object
-      description: >-
-        The first tries of calls. In a rollout they cover all steps, except for one that was aborted. In a reason they cover the calls that
-        were compared.
-      required: [calls, successful, failed, client_errors, crashes, median, p90]
+      description: The canary or the baseline during a rollout. Only the first try of each call counts.
+      required: [calls, successful, failed, stalled, client_errors, crashes, median, p90]
       properties:
         calls: {type: integer, format: int64}
         successful: {type: integer, format: int64, description: With a status below 400.}
         failed: {type: integer, format: int64, description: 'With 5xx, 429 or no response.'}
+        stalled: {type: integer, format: int64, description: 'Without response headers for 15 s, whatever came later.'}
         client_errors: {type: integer, format: int64, description: With another status of 4xx.}
-        crashes: {type: integer, format: int64, description: The periods of 5 s in which instances have crashed or turned unhealthy.}
-        median: {$ref: '#/components/schemas/Duration', description: 'Of the latest step with successful calls, or `0s`.'}
+        crashes:
+          type: integer
+          format: int64
+          description: The periods of 5 s in which instances have crashed or turned unhealthy.
+        median:
+          $ref: '#/components/schemas/Duration'
+          description: Of the successful calls after the first quarter of the duration, or `0s`.
         p90: {$ref: '#/components/schemas/Duration', description: Likewise.}
     Preservation:
       type: object
@@ -2077,7 +2158,7 @@ components:
               healthy: {type: integer}
         modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change or deregistration of any instance.}
         changed_at: {$ref: '#/components/schemas/Time', description: The time of `modify_index`.}
-        rollout: {$ref: '#/components/schemas/RolloutSummary', description: The latest rollout.}
+        rollout: {$ref: '#/components/schemas/RolloutSummary', description: The latest one. Absent without automatic rollouts.}
         served_from:
           type: array
           description: The other sites from which the service has healthy copies. `healthy` includes them.
@@ -2398,7 +2479,8 @@ components:
           type: string
           description: The path of the field. `more` ends a list that was too long, and its `new` is the number of omitted changes.
           enum: [address, port, identity, zone, weight, lease.ttl, lease.deregister_after, checks, tags, metadata,
-            access.enforce, sticky.header, sticky.cookie, pin_header, timeout, try_timeout, retries, routes, split, access.allow, more]
+            access.enforce, sticky.header, sticky.cookie, pin_header, timeout, try_timeout, auto_rollout, retries, routes,
+            split, access.allow, more]
         key:
           type: string
           description: >-
@@ -2419,12 +2501,14 @@ components:
         changes: {type: array, items: {$ref: '#/components/schemas/FieldChange'}, description: Absent after a deletion.}
     RolloutChange:
       type: object
-      description: A rollout has started, reached its next step, or ended.
-      required: [version, stage, share]
+      description: A rollout has started, a version has got a verdict, or a rejected version is new again.
+      required: [version, stage]
       properties:
         version: {type: string}
-        stage: {type: string, enum: [started, proceeded, promoted, rolled_back, undecided], description: The last three are verdicts.}
-        share: {type: number, description: The percent of the calls that the version has afterwards.}
+        stage:
+          type: string
+          enum: [started, retried, promoted, skipped, rolled_back]
+          description: The last three are verdicts.
         reason: {$ref: '#/components/schemas/RolloutReason', description: Only with a verdict.}
     Failover:
       type: object
@@ -2756,6 +2840,12 @@ components:
         index: {$ref: '#/components/schemas/Index'}
         instances: {type: integer}
         services: {type: integer}
+        rollouts_disabled:
+          type: array
+          items: {$ref: '#/components/schemas/Name'}
+          description: >-
+            The services that had automatic rollouts in the snapshot. The restore has disabled them, because the
+            snapshot does not know which versions are good now.
 
     CertificateRequest:
       type: object

@@ -133,6 +133,36 @@ func TestNames(t *testing.T) {
 	}
 }
 
+func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
+	f := newFixture(t)
+	propose := func(c fsm.Command) fsm.Result {
+		t.Helper()
+		result, err := f.member.Propose(t.Context(), c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return result
+	}
+	register := func(version string, checks ...registry.Check) {
+		f.register(registry.Instance{
+			Service: "web", Address: "10.0.0." + version, Port: 80,
+			Metadata: map[string]string{"version": version}, Checks: checks,
+		})
+	}
+	const query = "web.service.muster. A"
+	register("1")
+	policy := registry.Policy{Service: "web", AutoRollout: new(registry.Duration(time.Hour))}
+	enabledAt := propose(fsm.PolicyChange{Policy: policy}).Index
+	register("2")
+	f.want(query, "NOERROR, 10.0.0.1")
+	propose(fsm.DecideRollout{Service: "web", ID: enabledAt + 1, State: registry.RolloutRunning})
+	f.want(query, "NOERROR, 10.0.0.1, 10.0.0.2")
+	propose(fsm.RolloutChange{Service: "web", Version: "2", Action: api.RolloutAbort})
+	f.want(query, "NOERROR, 10.0.0.1")
+	register("1", registry.Check{Type: registry.CheckTCP}) // It is unhealthy until its check passes.
+	f.want(query, "NOERROR, 10.0.0.2")
+}
+
 func TestFurtherDomains(t *testing.T) {
 	f := newFixture(t)
 	f.register(registry.Instance{Service: "web", Address: "10.0.0.1", Port: 80})

@@ -152,7 +152,11 @@ func TestOpenAPIHasTheEnumerations(t *testing.T) {
 func TestOpenAPIHasTheEnumerationsOfTheHistory(t *testing.T) {
 	schemas := readOpenAPI(t).Components.Schemas
 	wantDocumented(t, "conditions", schemas["Condition"].Enum, codes(0, history.NumConditions))
-	var reasons []string
+	var states, reasons []string
+	for _, state := range registry.RolloutStates() {
+		states = append(states, string(state))
+	}
+	wantDocumented(t, "states of a rollout", schemas["RolloutState"].Enum, states)
 	for _, code := range registry.RolloutReasonCodes() {
 		reasons = append(reasons, string(code))
 	}
@@ -194,7 +198,7 @@ func TestEveryFieldIsInOpenAPI(t *testing.T) {
 		api.TransferResponse{}, api.RemoveNodeResponse{}, api.RestoreResponse{}, api.Me{}, api.CreateTokenRequest{},
 		api.CreatedToken{},
 		api.TokenList{}, api.MaintenanceRequest{}, api.HostMaintenanceResponse{}, api.PolicyList{},
-		api.PolicyResponse{}, api.RolloutRequest{}, api.Rollout{},
+		api.PolicyResponse{}, api.RolloutRequest{}, api.RolloutResponse{},
 		api.CertificateRequest{}, auth.IssuedCertificate{}, api.ServiceAccess{},
 		api.FailedStart{}, api.FailedStartResponse{},
 	} {

@@ -1,6 +1,7 @@
 package http
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -8,54 +9,146 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/operation"
 )
 
-func (f *fixture) startRollout(service string) {
-	f.propose(fsm.StartRollout{Service: service, Version: "2", Settings: registry.RolloutSettings{}.WithDefaults()})
+const (
+	paymentsRollout = api.PathRollouts + "/payments"
+	version2        = `{"version": "2"}`
+)
+
+// startVersion registers a healthy instance with the ID "v" and the version.
+func (f *fixture) startVersion(service, version string) {
+	i := registry.Instance{
+		Service: service, ID: "v" + version, Address: "127.0.0.9", Port: 80,
+		Metadata: map[string]string{"version": version},
+	}
+	f.apply(operation.Register{Instance: i.Normalize()})
 }
 
-func TestInvalidRolloutIsRefused(t *testing.T) {
+// startRollout makes version 2 the canary, and version 1 the baseline.
+func (f *fixture) startRollout(service string) {
+	duration := registry.Duration(registry.DefaultRolloutDuration)
+	f.startVersion(service, "1")
+	f.propose(fsm.PolicyChange{Policy: registry.Policy{Service: service, AutoRollout: &duration}})
+	f.startVersion(service, "2")
+}
+
+func (f *fixture) wantRollout(query, version string, state registry.RolloutState) api.Rollout {
+	f.Helper()
+	r := decode[api.Rollout](f.get(paymentsRollout + query).wantStatus(200))
+	if r.Version != version || r.State != state {
+		f.Errorf("got version %s in the state %s, want %s in %s", r.Version, r.State, version, state)
+	}
+	return r
+}
+
+func TestRolloutIsReadByItsVersion(t *testing.T) {
 	f := newFixture(t)
-	for _, body := range []string{
-		`{}`, `{"version": "a\n"}`, `{"version": "2", "steps": [50, 5]}`, `{"version": "2", "steps": [0.001]}`,
-		`{"version": "2", "min_calls": -1}`, `{"version": "2", "step_time": 5}`, `{"version": "2", "share": 100}`,
-	} {
-		f.call("PUT", api.PathRollout("payments"), body).wantStatus(400)
+	f.startRollout("payments")
+	if r := f.wantRollout("", "2", registry.RolloutRunning); r.Share != 5 || r.Progress.Step != 1 {
+		t.Errorf("got %g%% in step %d, want 5%% in step 1", r.Share, r.Progress.Step)
+	}
+	r := f.wantRollout("?version=1", "1", registry.RolloutSkipped)
+	if r.Progress != nil || r.Reason.Code != registry.VerdictAlreadyRunning || r.Message == "" {
+		t.Errorf("got %+v, want a verdict with its reason", r)
 	}
 }
 
-func TestRepeatedRequestsDoNotTouchALaterRollout(t *testing.T) {
+func TestRefusedRolloutRequests(t *testing.T) {
+	f := newFixture(t)
+	actions := []string{"/abort", "/promote", "/retry"}
+	f.get(paymentsRollout).wantProblem(api.CodePolicyNotFound, "muster rollout enable payments")
+	for _, action := range actions {
+		f.call("POST", paymentsRollout+action, version2).wantProblem(api.CodePolicyNotFound)
+	}
+
+	f.startRollout("payments")
+	f.get(paymentsRollout+"?version=3").wantProblem(api.CodeRolloutNotFound, "version=3")
+	for _, action := range actions {
+		f.call("POST", paymentsRollout+action, `{"version": "3"}`).wantProblem(api.CodeRolloutNotFound)
+		f.call("POST", paymentsRollout+action, version2, `If-Match: "1"`).wantStatus(400)
+		for _, body := range []string{`{}`, `{"version": "a\n"}`, `{"version": "2", "share": 100}`} {
+			f.call("POST", paymentsRollout+action, body).wantStatus(400)
+		}
+	}
+	f.call("POST", paymentsRollout+"/abort", `{"version": "1"}`).wantProblem(api.CodeConflict, "no other accepted")
+	f.call("POST", paymentsRollout+"/retry", `{"version": "1"}`).wantProblem(api.CodeConflict, "is accepted")
+
+	policy := api.PathPolicy("payments")
+	f.call("PUT", policy, `{"split": {"2": 50}}`).wantProblem(api.CodeConflict, "muster rollout abort")
+	for _, duration := range []string{"9s", "25h", "-1m"} {
+		f.call("PUT", policy, `{"auto_rollout": "`+duration+`"}`).wantProblem(api.CodeInvalidRequest, "auto_rollout")
+	}
+	f.wantRollout("", "2", registry.RolloutRunning)
+}
+
+func TestRepeatedActionDoesNotUndoALaterOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
-		path := api.PathRollout("payments")
-		wantState := func(state string) {
-			t.Helper()
-			f.wantServiceMetrics("rollout_share",
-				[]string{`muster_service_rollout_share_ratio{service="payments",state="` + state + `",version="2"} 0`})
-		}
-		for range 2 {
-			f.call("PUT", path, `{"version": "2"}`, "Idempotency-Key: start").wantStatus(200)
-			f.call("DELETE", path, "", "Idempotency-Key: abort").wantStatus(200)
-			wantState("rolled_back")
-		}
 		f.startRollout("payments")
-		f.call("DELETE", path, "", "Idempotency-Key: abort").wantStatus(200)
-		wantState("waiting")
+		act := func(action string, want registry.RolloutState) {
+			t.Helper()
+			r := f.call("POST", paymentsRollout+"/"+action, version2, "Idempotency-Key: "+action).wantStatus(200)
+			if got := decode[api.RolloutResponse](r).Rollout.State; got != want {
+				t.Errorf("%s: got the state %s, want %s", action, got, want)
+			}
+		}
+		act("abort", registry.RolloutRolledBack)
+		act("retry", registry.RolloutRunning)
+		act("abort", registry.RolloutRunning)
+		act("promote", registry.RolloutPromoted)
+		act("retry", registry.RolloutPromoted)
+		f.call("POST", paymentsRollout+"/abort", version2, "Idempotency-Key: promote").wantProblem(api.CodeConflict)
 	})
+}
+
+func TestRetryWithoutAnInstanceReturnsNoRollout(t *testing.T) {
+	f := newFixture(t)
+	f.startRollout("payments")
+	f.call("POST", paymentsRollout+"/abort", version2).wantStatus(200)
+	f.deregister("payments", "v2")
+	if r := decode[api.RolloutResponse](f.call("POST", paymentsRollout+"/retry", version2)); r.Rollout != nil {
+		t.Errorf("got %+v, want no rollout", r.Rollout)
+	}
+	f.startVersion("payments", "2")
+	f.wantRollout("", "2", registry.RolloutRunning)
 }
 
 func TestPolicyThatWasReadDuringARolloutCanBeWrittenAfterIt(t *testing.T) {
 	f := newFixture(t)
-	f.put("payments", "old", minimalInstance)
-	f.put("payments", "new", `{"address": "127.0.0.1", "port": 2, "metadata": {"version": "2"}}`)
 	f.startRollout("payments")
 	during := f.get(api.PathPolicy("payments")).wantStatus(200).Body.String()
-	if !strings.Contains(during, `"split":{"2":5}`) || strings.Contains(during, "started_at") {
-		t.Errorf("got %s, want the share of the rollout without its details", during)
+	if !strings.Contains(during, `{"version":"2","state":"running","cap":5}]`) {
+		t.Errorf("got %s, want the rollout without its details", during)
 	}
-	f.call("DELETE", api.PathRollout("payments"), "").wantStatus(200)
-	after := f.call("PUT", api.PathPolicy("payments"), during).wantStatus(200).Body.String()
-	if !strings.Contains(after, `"split":{"2":0}`) {
-		t.Errorf("got %s, want that the rollback stays", after)
+	f.call("POST", paymentsRollout+"/abort", version2).wantStatus(200)
+	f.call("PUT", api.PathPolicy("payments"), during).wantStatus(200)
+	f.wantRollout("", "2", registry.RolloutRolledBack)
+}
+
+func TestRestoreNamesTheServicesWhoseRolloutsItDisables(t *testing.T) {
+	f := newFixture(t)
+	f.startRollout("payments")
+	f.setPolicy("orders")
+	backup := f.get(api.PathSnapshot).wantStatus(200).Body.String()
+	r := decode[api.RestoreResponse](f.call("PUT", api.PathSnapshot, backup).wantStatus(200))
+	if !slices.Equal(r.RolloutsDisabled, []string{"payments"}) {
+		t.Errorf("got %q, want only payments", r.RolloutsDisabled)
 	}
+	f.get(paymentsRollout).wantProblem(api.CodePolicyNotFound)
+}
+
+func TestServiceMetricsShowTheLatestRollout(t *testing.T) {
+	f := newFixture(t)
+	want := func(sample string) {
+		t.Helper()
+		f.wantServiceMetrics("rollout_share", []string{`muster_service_rollout_share_ratio{service="payments",` + sample})
+	}
+	f.startRollout("payments")
+	want(`state="running",version="2"} 0.05`)
+	f.call("POST", paymentsRollout+"/abort", version2).wantStatus(200)
+	want(`state="rolled_back",version="2"} 0`)
+	f.call("PUT", api.PathPolicy("payments"), `{"auto_rollout": "0s"}`).wantStatus(200)
+	f.wantServiceMetrics("rollout", nil)
 }

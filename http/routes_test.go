@@ -110,7 +110,8 @@ func TestEverySuccessHasCommonHeaders(t *testing.T) {
 	bodies := map[string]string{
 		"register": minimalInstance, "register_as": minimalInstance, "report_health": `{"status": "healthy"}`,
 		"set_maintenance": `{"enabled": true}`, "batch": batchBody(register2),
-		"host_maintenance": `{"enabled": true}`, "set_policy": "{}", "start_rollout": `{"version": "2"}`,
+		"host_maintenance": `{"enabled": true}`, "set_policy": "{}",
+		"abort_rollout": version2, "promote_rollout": version2, "retry_rollout": version2,
 		"failed_start":     failedStartBody,
 		"restore_snapshot": newFixture(t).get(api.PathSnapshot).wantStatus(200).Body.String(),
 		"heartbeats":       `{"instances": [{"service": "payments", "id": "payments-1"}]}`,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -143,7 +144,7 @@ func TestRestoreSnapshot(t *testing.T) {
 		r.wantHeader(api.HeaderIndex, strconv.FormatUint(index, 10))
 		f.get(instance1).wantStatus(200)
 		if got, want := decode[api.RestoreResponse](r),
-			(api.RestoreResponse{Index: index, Instances: 2, Services: 2}); got != want {
+			(api.RestoreResponse{Index: index, Instances: 2, Services: 2}); !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}

@@ -1,6 +1,11 @@
 package consul_test
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/registry"
+)
 
 func TestShareOfZeroIsAMaintenance(t *testing.T) {
 	withCluster(t, func(cl cluster) {
@@ -16,5 +21,33 @@ func TestShareOfZeroIsAMaintenance(t *testing.T) {
 
 		c.put("agent/service/deregister/old", "")
 		c.wantHealthy("web", 1)
+	})
+}
+
+func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
+	withCluster(t, func(cl cluster) {
+		const passing = "health/service/web?passing"
+		c := cl.from("10.0.0.1")
+		c.register(`{"Name": "web", "ID": "old", "Meta": {"version": "1"}}`)
+		c.put("policies/web", `{"auto_rollout": "1h"}`)
+		c.register(`{"Name": "web", "ID": "new", "Meta": {"version": "2"}}`)
+		id := indexOf(c.send("GET", passing, ""))
+		c.wantValues(passing, "Service.ID", "old")
+		c.want(200, "first step of its rollout", "GET", "health/service/web", "")
+		c.want(200, "passing", "GET", "agent/health/service/id/new", "") // Otherwise a scheduler would replace it.
+
+		service, all := c.block(passing), c.block("health/state/any?stale")
+		cl.propose(fsm.DecideRollout{Service: "web", ID: id, State: registry.RolloutRunning})
+		service.wantWoken(`"new"`)
+		all.wantWoken("")
+		c.wantValues(passing, "Service.ID", "new old")
+
+		service = c.block("health/service/web?stale")
+		c.want(200, "", "POST", "rollouts/web/abort", `{"version": "2"}`)
+		service.wantWoken("its version was rolled back")
+		c.wantValues(passing, "Service.ID", "old")
+
+		c.put("agent/service/deregister/old", "")
+		c.wantValues(passing, "Service.ID", "new")
 	})
 }

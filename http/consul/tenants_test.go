@@ -62,8 +62,10 @@ var tenantWrites = []string{
 		{"deregister": {"service": "$SERVICE", "id": "$ID"}}]}`,
 	`POST batch {"operations": [{"health": {"service": "$SERVICE", "id": "$ID", "status": "healthy", ` +
 		`"output": "$TEXT"}}]}`,
-	`PUT policies/$SERVICE {"split": {"$TEXT": 5}}`, `DELETE policies/$SERVICE`,
-	`PUT rollouts/$SERVICE {"version": "$TEXT"}`, `DELETE rollouts/$SERVICE`,
+	`PUT policies/$SERVICE {"split": {"$TEXT": 5}, "auto_rollout": "0s"}`, `DELETE policies/$SERVICE`,
+	`POST rollouts/$SERVICE/abort {"version": "$TEXT"}`,
+	`POST rollouts/$SERVICE/promote {"version": "$TEXT"}`,
+	`POST rollouts/$SERVICE/retry {"version": "$TEXT"}`,
 	`!PUT hosts/$HOST/maintenance {"enabled": $BOOL}`,
 	`!DELETE watch/$ID`, `!POST watch/$ID/ack {"index": 1}`,
 	`!POST cluster {}`, `!POST cluster/leadership {}`, `!DELETE cluster/nodes/$HOST`, `!PUT cluster/snapshot $TEXT`,
@@ -100,6 +102,15 @@ func (t *tenant) fill(r *rand.Rand, call string, other *tenant) string {
 	})
 }
 
+// startRollout gives both values of $TEXT a rollout, which random calls would rarely do.
+func (t *tenant) startRollout() {
+	t.put("policies/"+t.service, `{"auto_rollout": "1h"}`)
+	for n := range 2 {
+		body := fmt.Sprintf(`{"address": "10.0.0.9", "port": 80, "metadata": {"version": "secret-%s-%d"}}`, t.service, n)
+		t.want(201, "", "PUT", fmt.Sprintf("services/%s/instances/v%d", t.service, n), body)
+	}
+}
+
 // logIndex matches the index of the whole log, which all tenants share.
 var logIndex = regexp.MustCompile(`^\{"index":\d+`)
 
@@ -112,7 +123,7 @@ func (t *tenant) readAll() string {
 		}
 	}
 	read("services", "services/"+t.service+"?status=any", "services/_hosts", "maintenance",
-		"transitions?limit=3", "calls",
+		"transitions?limit=3", "calls", "rollouts/"+t.service,
 		"catalog/services", "catalog/nodes", "health/state/any", "health/service/"+t.service)
 	for _, host := range []string{"x1", "xi", "n1", "10.0.0.1"} {
 		read("catalog/node/"+host, "health/node/"+host)
@@ -133,8 +144,9 @@ func TestTenantsAreApart(t *testing.T) {
 				each.client = c.from(tenantAddresses[0]).
 					withToken(auth.Permissions{Write: auth.Patterns{each.service + "*"}, Checks: true})
 				each.client = each.forBothAPIs()
+				each.startRollout()
 			}
-			for round := range 40 {
+			for round := range 60 {
 				caller, other := tenants[round%2], tenants[1-round%2]
 				before := other.readAll()
 				var calls []string

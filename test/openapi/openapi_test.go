@@ -31,6 +31,7 @@ func TestRealResponsesMatchTheDocument(t *testing.T) {
 	c.tryExits()
 	c.tryBatches()
 	c.tryPolicies()
+	c.tryRollouts()
 	c.tryReads()
 	c.tryWatches()
 	c.tryErrorsOfAllOperations()
@@ -58,18 +59,31 @@ func (c client) tryPolicies() {
 	c.call(200, "GET /v1/policies", "")
 	c.call(200, "POST /v1/heartbeats", `{"calls": [{"from": "shop", "to": "payments", "period": "5s", "count": 1,
 		"tries": [{"result": "success", "count": 1, "policy": 7, "latencies": [{"up_to": "1ms", "count": 1}]}]}]}`)
+}
 
-	const rollout = "/v1/rollouts/payments"
+func (c client) tryRollouts() {
+	const policy, rollout, canary = "/v1/policies/shop", "/v1/rollouts/shop", `{"version": "2"}`
+	start := func(version string) {
+		c.call(201, "PUT /v1/services/shop/instances/v"+version,
+			`{"address": "127.0.0.2", "port": 1, "metadata": {"version": "`+version+`"}}`)
+	}
 	c.call(404, "GET "+rollout, "")
-	c.call(404, "DELETE "+rollout, "")
-	c.call(200, "PUT "+rollout,
-		`{"version": "2.4", "steps": [10], "step_time": "5s", "min_calls": 1, "max_wait": "1h"}`)
-	c.call(409, "PUT "+rollout, `{"version": "2.5"}`)
-	c.call(409, "PUT "+path, `{"split": {"2.4": 50}}`)
+	start("1")
+	c.call(200, "PUT "+policy, `{"auto_rollout": "1h"}`)
+	c.call(409, "PUT "+policy, `{"split": {"2": 50}}`)
+	for _, action := range []string{"/abort", "/promote", "/retry"} {
+		c.call(404, "POST "+rollout+action, canary)
+	}
+	start("2")
 	c.call(200, "GET "+rollout, "")
-	c.call(409, "DELETE "+rollout+"?id=1", "")
-	c.call(200, "DELETE "+rollout+"?drain=10ms", "")
-	c.call(200, "GET "+path, "")
+	c.call(200, "GET "+policy, "")
+	c.call(409, "POST "+rollout+"/abort", `{"version": "1"}`)
+	c.call(200, "POST "+rollout+"/abort?drain=10ms", canary, "Idempotency-Key", "abort")
+	c.call(200, "POST "+rollout+"/retry", canary)
+	start("3")
+	c.call(200, "GET "+rollout+"?version=2", "")
+	c.call(200, "POST "+rollout+"/promote", canary)
+	c.call(409, "POST "+rollout+"/retry", canary)
 }
 
 // connectThroughPrefix puts a proxy with a path prefix in front of a node.
