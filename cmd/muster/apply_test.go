@@ -132,7 +132,7 @@ func TestApplyKeepsSplitAndAccess(t *testing.T) {
 	run(t, addr, "policy payments").wantOutput(`"2": 5`, "shop")
 	wantNoWrite(t, addr, "", func() { applyText(t, addr, databases, "").wantSuccess() })
 	applyText(t, addr, "owner: a\npolicies: {payments: {split: {}, access: {}}}", "").wantSuccess()
-	run(t, addr, "policy payments").want(exitOK, "{}\n")
+	run(t, addr, "policy payments").want(exitOK, "service: \"payments\"\n")
 }
 
 func TestApplyMoreThanOneBatch(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -52,8 +51,8 @@ VERSION  SHARE       HEALTHY  TRIES  MEASURED  FAILED  P99
 	run(t, addr, "health payments sick unhealthy").wantSuccess()
 	wantWarning("split payments --clear 2.9=0", "still get calls")
 	run(t, addr, "policy").want(exitOK, `
-SERVICE   TIMEOUT  TRY TIMEOUT  RETRIES  ROUTES  SPLIT
-payments  5s       -            -        0       2.9=0%
+SERVICE   TIMEOUT  TRY TIMEOUT  RETRIES  ROUTES  AUTO ROLLOUT  SPLIT
+payments  5s       -            -        0       -             2.9=0%
 `)
 	wantWarning("policy payments --delete", "the split 2.9=0% is removed")
 	run(t, addr, "why payments").wantOutput("the share of version 2.10 was set to 0%",
@@ -75,103 +74,235 @@ func TestRouteWithoutTimeoutIsStored(t *testing.T) {
 	}
 }
 
+// startVersion registers an instance of payments with the ID "v" and the version.
+func startVersion(t *testing.T, addr, version string) {
+	t.Helper()
+	run(t, addr, "register payments --address 127.0.0.1 --port "+version+" --id v"+version+" --meta version="+version).
+		wantSuccess()
+}
+
+// serveRollout returns the URL of a registry in which version 2 of payments is the canary, and version 1 the baseline.
+func serveRollout(t *testing.T) string {
+	t.Helper()
+	addr := serveCluster(t)
+	startVersion(t, addr, "1")
+	run(t, addr, "rollout enable Payments").
+		want(exitOK, "automatic rollouts are enabled for payments, with a duration of 4m\naccepted versions: 1\n")
+	startVersion(t, addr, "2")
+	return addr
+}
+
+// wantHint expects success, and a text on the standard error.
+func (r result) wantHint(text string) {
+	r.t.Helper()
+	if !strings.Contains(r.wantSuccess().stderr, text) {
+		r.t.Errorf("got the hints %q, want %q", r.stderr, text)
+	}
+}
+
+const firstStepOf2 = "payments 2: step 1 of 2 in a rollout of 4m, with 5% of the calls\n"
+
 func TestRolloutArguments(t *testing.T) {
 	addr := serveCluster(t)
 	for _, wrong := range []string{
-		"2 --steps 0,5", "2 --steps 50,25", "2 --steps 100", "2 --min-calls 0", "2 --step-time -1s",
-		"2 --max-wait 999h", "2 --abort", "2 3", "--detach", "--abort --steps 5",
+		"", "payments 2", "enable", "enable payments --duration 0", "enable payments --duration 9s",
+		"enable payments --duration 25h", "status", "status payments 2 3", "abort payments", "promote payments",
+		"retry payments",
 	} {
-		run(t, addr, "rollout payments "+wrong).wantError(exitUsage)
+		run(t, addr, "rollout "+wrong).wantError(exitUsage)
 	}
-	run(t, addr, "rollout payments").wantError(exitNotFound, "has had none")
-	run(t, addr, "rollout payments --abort").wantError(exitNotFound)
+	run(t, addr, "rollout status payments", "").wantError(exitUsage) // A variable of the script is not set.
+	for _, line := range []string{"status payments", "status payments 2", "abort payments 2", "retry payments 2"} {
+		run(t, addr, "rollout "+line).wantError(exitNotFound, "'muster rollout enable payments'")
+	}
+	run(t, addr, "rollout disable payments").wantError(exitNotFound, "neither instances nor a policy")
+}
+
+func TestRolloutEnableAndDisable(t *testing.T) {
+	addr := serveRollout(t)
+	run(t, addr, "rollout enable paymnets").wantHint("paymnets has no instances")
+	run(t, addr, "rollout status paymnets").wantError(exitNotFound, "no healthy instance")
+	run(t, addr, "register orders --address 127.0.0.1 --port 1").wantSuccess()
+	run(t, addr, "rollout enable orders").wantHint("--meta version=VERSION")
+
+	// Another duration does not accept the canary.
+	run(t, addr, "rollout enable payments --duration 1h").wantOutput("a duration of 1h\naccepted versions: 1\n")
+	run(t, addr, "services").wantOutput("ROLLOUT", "2 at 5%")
+	run(t, addr, "rollout disable payments").wantHint(`version "2" was not accepted`)
+	wantNoWrite(t, addr, "", func() {
+		run(t, addr, "rollout disable payments").want(exitOK, "automatic rollouts are disabled for payments\n")
+	})
+	run(t, addr, "rollout enable payments").wantOutput("accepted versions: 1, 2\n")
+}
+
+func TestRolloutActions(t *testing.T) {
+	addr := serveRollout(t)
+	run(t, addr, "rollout abort payments 1").wantError(exitConflict, "no other accepted version")
+	run(t, addr, "rollout promote payments 3").wantError(exitNotFound, "version=3")
+	for range 2 {
+		run(t, addr, "rollout abort payments 2").wantOutput("payments 2 was rolled back:\n  aborted on request\n")
+	}
+	run(t, addr, "rollout retry payments 2").wantOutput(firstStepOf2)
+	run(t, addr, "rollout promote payments 2").wantOutput("payments 2 was promoted:\n")
+	run(t, addr, "rollout retry payments 2").wantError(exitConflict, "only a rejected version")
+	run(t, addr, "rollout abort payments 2").wantOutput("payments 2 was rolled back")
+
+	var stages []string
+	for _, tr := range transitionsOf(t, addr, "payments") {
+		if tr.Rollout != nil && tr.By != nil && strings.Contains(tr.By.UserAgent, "@") {
+			stages = append(stages, tr.Rollout.Stage)
+		}
+	}
+	slices.Reverse(stages)
+	want := []string{"started", "rolled_back", "retried", "started", "promoted", "rolled_back"}
+	if !slices.Equal(stages, want) {
+		t.Errorf("the history names user@host for the stages %q, want %q", stages, want)
+	}
+
+	run(t, addr, "deregister payments v1").wantSuccess()
+	run(t, addr, "rollout abort payments 2").wantOutput("warning: 2 still gets calls")
+	run(t, addr, "deregister payments v2").wantSuccess()
+	run(t, addr, "rollout retry payments 2").wantOutput("payments 2 is new again")
 }
 
 // test/mesh has the signals, and node/rollout the verdicts.
 //
 // Slow: the command polls the rollout over real sockets, which rule out virtual time.
-func TestRolloutCommands(t *testing.T) {
+func TestRolloutStatusFollowsItsVersion(t *testing.T) {
 	t.Parallel()
-	addr := serveCluster(t)
-	wantOutput := func(line string, status int, texts ...string) {
-		t.Helper()
-		r := run(t, addr, line)
-		for _, text := range texts {
-			if r.status != status || !strings.Contains(r.stdout+r.stderr, text) {
-				t.Errorf("%s: got the status %d, want %d and %q in:\n%s%s",
-					line, r.status, status, text, r.stdout, r.stderr)
+	for name, test := range map[string]struct {
+		meanwhile string
+		status    int
+		text      string
+	}{
+		"promoted": {"rollout promote payments 2", exitOK, "payments 2 was promoted"},
+		"aborted":  {"rollout abort payments 2", exitFailed, "payments 2 was rolled back:\n  aborted on request"},
+		"disabled": {"rollout disable payments", exitNotFound, "automatic rollouts are disabled"},
+		"superseded": {
+			"register payments --address 127.0.0.1 --port 3 --meta version=3",
+			exitFailed, "payments 2 was rolled back:\n  version 3 started",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			addr := serveRollout(t)
+			// --timeout limits only the wait for the version to appear.
+			commands := []*command{
+				start(t, addr, "rollout status payments"), start(t, addr, "rollout status payments 2 --timeout 900ms"),
 			}
-		}
+			for _, c := range commands {
+				c.stdout.waitForAll(t, firstStepOf2)
+			}
+			run(t, addr, test.meanwhile).wantSuccess()
+			for _, c := range commands {
+				c.wantStatus(test.status)
+				if output := c.stdout.String() + c.stderr.String(); !strings.Contains(output, test.text) {
+					t.Errorf("want %q in\n%s", test.text, output)
+				}
+			}
+		})
 	}
-	run(t, addr, "register payments --address 127.0.0.1 --port 1 --meta version=1").wantSuccess()
-	wantOutput("rollout Payments 1", exitOK, "payments 1 was promoted") // Names ignore case.
-	wantOutput("rollout payments --abort", exitConflict, "no version that it has replaced")
+}
 
-	wantOutput("rollout payments 2 --detach --steps 10,100", exitOK, "waits for its instances")
-	wantOutput("rollout payments 2 --detach --steps 20", exitOK, "keeps its settings")
-	wantOutput("rollout payments -o json", exitOK, `"state": "waiting"`, `"share": 0`)
-	for _, refused := range []string{"rollout payments 3", "split payments 2=50", "split payments --clear"} {
-		wantOutput(refused, exitConflict, "'muster rollout payments --abort'")
-	}
+// Slow: see [TestRolloutStatusFollowsItsVersion].
+func TestRolloutStatusWaitsForTheVersionToAppear(t *testing.T) {
+	t.Parallel()
+	addr := serveRollout(t)
+	run(t, addr, "rollout status payments 3 --timeout 500ms").wantError(exitTimeout, "version=3", "raise --timeout")
 
-	run(t, addr, "register payments --address 127.0.0.1 --port 2 --meta version=2").wantSuccess()
-	c := start(t, addr, "rollout payments 2")
-	c.stdout.waitFor(t, "step 1 of 2, 10%: waiting for 200 successful calls (0 so far)")
-	c.stop(cli.ExitTimeout) // Only Ctrl-C aborts.
-	wantOutput("services", exitOK, "ROLLOUT", "2 at 10%")
-	wantOutput("split payments 3=0", exitOK, "2=10% 3=0%")
-	run(t, addr, "policy payments").want(exitOK, "split:\n  \"3\": 0\n")
-
-	for range 2 {
-		wantOutput("rollout payments --abort", exitOK, "payments 2 was rolled back")
-	}
-	wantOutput("rollout payments", exitFailed, "aborted on request")
-	wantOutput("rollout payments -o json", exitOK, `"code": "aborted"`)
-	wantOutput("why payments", exitOK, "payments 2 began its rollout", "payments 2 rolled back: aborted on request")
-	var stages []string
-	for _, tr := range transitionsOf(t, addr, "payments") {
-		if tr.Rollout != nil && tr.Rollout.Version == "2" && tr.By != nil && strings.Contains(tr.By.UserAgent, "@") {
-			stages = append(stages, tr.Rollout.Stage)
-		}
-	}
-	if want := []string{"rolled_back", "started"}; !slices.Equal(stages, want) {
-		t.Errorf("the history names user@host for the stages %q, want %q", stages, want)
-	}
-	wantOutput("split payments --clear", exitOK, "is 2=0% (")
-	wantOutput("policy payments --delete", exitOK, "the shares from rollouts stay: 2=0%")
-	run(t, addr, "policy payments").want(exitOK, "service: \"payments\"\n")
-
-	// The last line of a pipeline comes after the rollback.
-	c = start(t, addr, "rollout payments 2")
-	c.stderr.waitFor(t, "another attempt")
-	c.stdout.waitFor(t, "with steps of 10%, 90%")
-	c.stop(cli.ExitTimeout)
-	run(t, addr, "deregister payments 127.0.0.1:1").wantSuccess()
-	wantOutput("rollout payments --abort", exitOK, "2 still gets calls")
-
-	wantOutput("rollout paymnets 2 --detach", exitOK, "paymnets has no instances")
-	wantOutput("rollout payments 4 --max-wait 1ms", cli.ExitTimeout, "do not fit", "4 was undecided",
-		"no healthy instance with the metadata version=4")
+	c := start(t, addr, "rollout status payments 3 --timeout 1m")
+	c.stderr.waitFor(t, "waiting for a healthy instance")
+	startVersion(t, addr, "3")
+	run(t, addr, "rollout promote payments 3").wantSuccess()
+	c.wantStatus(exitOK)
 }
 
 // A pipeline stops the instances of a version after the exit status 1.
+func TestInterruptedRolloutStatusChangesNothingAndIsNoRejection(t *testing.T) {
+	addr := serveRollout(t)
+	wantNoWrite(t, addr, "", func() {
+		following, waiting := start(t, addr, "rollout status payments 2"), start(t, addr, "rollout status payments 3")
+		following.stdout.waitFor(t, firstStepOf2)
+		waiting.stderr.waitFor(t, "waiting for")
+		for _, c := range []*command{following, waiting} {
+			c.stop(exitTimeout)
+			c.stderr.waitFor(t, "nothing was changed")
+		}
+	})
+}
+
 func TestOnlyARollbackHasItsExitStatus(t *testing.T) {
 	addr := serveProblem(t, api.NewProblem(api.CodeDiskFull, "the disk is full"))
 	run(t, addr, "services").wantError(exitFailed, "the disk is full")
-	for _, line := range []string{"payments 2", "payments 2 --detach", "payments", "payments --abort"} {
-		run(t, addr, "rollout "+line).wantError(exitTimeout, "the disk is full")
+	for _, line := range []string{"payments 2", "payments", "payments -o json"} {
+		run(t, addr, "rollout status "+line).wantError(exitTimeout, "the disk is full")
 	}
 }
 
-// Muster forgets a replaced version with its last instance, so one that returns gets calls.
-func TestDoctorNamesAVersionThatStartsWithoutARollout(t *testing.T) {
-	m := startSecureMesh(t)
-	m.operator("register shop --address 127.0.0.1 --port 2 --meta version=2").wantSuccess()
-	m.operator("rollout shop 2").wantOutput("promoted")
-	m.operator("doctor").wantOutput("no release has been unfinished")
+func TestRolloutStatusAsJSON(t *testing.T) {
+	addr := serveRollout(t)
+	run(t, addr, "rollout status payments -o json").wantOutput(`"state": "running"`, `"share": 5`, `"step": 1`)
+	run(t, addr, "rollout status payments 1 -o json").wantOutput(`"state": "skipped"`, `"code": "already_running"`)
+	run(t, addr, "rollout abort payments 2").wantSuccess()
+	latest := run(t, addr, "rollout status payments -o json")
+	latest.wantOutput(`"code": "aborted"`)
+	run(t, addr, "rollout status payments 2 -o json").want(exitFailed, latest.stdout)
+}
 
-	m.operator("register shop --address 127.0.0.1 --port 1 --meta version=1").wantSuccess()
-	m.operator("doctor").wantOutput("shop: the versions 1, 2 share the calls")
-	m.operator("split shop 1=0").wantSuccess()
-	m.operator("doctor").wantOutput("no release has been unfinished")
+func TestSkippedVersionIsNeverCalledPromoted(t *testing.T) {
+	addr := serveCluster(t)
+	run(t, addr, "rollout enable payments").wantOutput("accepted versions: none")
+	startVersion(t, addr, "1")
+	for _, line := range []string{"status payments", "status payments 1", "promote payments 1"} {
+		run(t, addr, "rollout "+line).wantOutput("payments 1 was accepted without a comparison (skipped):\n")
+	}
+	run(t, addr, "services").wantOutput("1 accepted (skipped)")
+	run(t, addr, "why payments").wantOutput("payments 1 accepted without a comparison")
+}
+
+func TestServiceHasEitherASplitOrAutomaticRollouts(t *testing.T) {
+	addr := serveRollout(t)
+	for _, line := range []string{"split payments 2=0", "split payments --clear 2=50"} {
+		run(t, addr, line).wantError(exitConflict, "'muster rollout abort payments VERSION'")
+	}
+	for _, line := range []string{"split payments", "split payments --clear"} {
+		r := run(t, addr, line)
+		r.wantOutput("rest:95%")
+		r.wantHint("automatic rollouts set the shares")
+	}
+
+	run(t, addr, "rollout disable payments").wantSuccess()
+	run(t, addr, "split payments 2=0").wantSuccess()
+	run(t, addr, "rollout enable payments").wantError(exitConflict, "'muster split payments --clear'")
+}
+
+func TestPolicyFilesKeepAutomaticRollouts(t *testing.T) {
+	addr, file := serveRollout(t), filepath.Join(t.TempDir(), "policy.yaml")
+	wantRollout := func(policy string) {
+		t.Helper()
+		run(t, addr, "policy payments").want(exitOK, "auto_rollout: \"4m\"\n"+policy)
+		run(t, addr, "rollout status payments -o json").wantOutput(`"state": "running"`)
+	}
+	testutil.WriteFile(t, file, "retries: 1")
+	run(t, addr, "policy payments -f", file).wantSuccess()
+	wantRollout("retries: 1\n")
+
+	const applied = "owner: shop\npolicies: {payments: {retries: 2}}"
+	applyText(t, addr, applied, "").wantOutput("retries: 1 -> 2\n")
+	wantNoWrite(t, addr, "", func() { applyText(t, addr, applied, "").wantOutput("0 changes") })
+	wantRollout("retries: 2\n")
+
+	run(t, addr, "policy payments --delete").wantHint("automatic rollouts stay enabled")
+	wantRollout("")
+
+	applyText(t, addr, "owner: shop\npolicies: {payments: {auto_rollout: 0}}", "").wantOutput(`auto_rollout: "4m" ->`)
+	run(t, addr, "rollout status payments").wantError(exitNotFound, "disabled")
+}
+
+func TestRestoreWarnsThatItDisablesRollouts(t *testing.T) {
+	addr, path := serveRollout(t), filepath.Join(t.TempDir(), "backup.snapshot")
+	run(t, addr, "snapshot save "+path).wantSuccess()
+	addr = serveCluster(t)
+	run(t, addr, "snapshot restore "+path).wantHint("automatic rollouts are now disabled for payments")
+	run(t, addr, "rollout status payments").wantError(exitNotFound, "disabled")
 }

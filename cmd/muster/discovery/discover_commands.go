@@ -123,7 +123,7 @@ func showSites(sites []api.SiteSummary) string {
 	return strings.Join(parts, ", ")
 }
 
-// showRollout returns "" unless a rollout is active or recent. The dashboard has the same rule.
+// showRollout returns "" unless a rollout is running or recent.
 func showRollout(r *api.RolloutSummary) string {
 	const recent = 24 * time.Hour
 	switch {
@@ -131,10 +131,12 @@ func showRollout(r *api.RolloutSummary) string {
 		return ""
 	case r.State == registry.RolloutRunning:
 		return fmt.Sprintf("%s at %g%%", r.Version, r.Share)
-	case time.Since(r.Since.Time()) < recent:
-		return r.Version + " " + r.State.Words()
-	default:
+	case time.Since(r.Since.Time()) >= recent:
 		return ""
+	case r.State == registry.RolloutSkipped:
+		return r.Version + " accepted (skipped)"
+	default:
+		return r.Version + " " + r.State.Words()
 	}
 }
 

@@ -31,7 +31,7 @@ func awaitRollout(ctx context.Context, p *cli.Program, service, version string) 
 		}
 		missing := fmt.Sprintf("healthy instance of %s with the metadata version=%s", service, version)
 		if polls == 0 {
-			p.Hintf("waiting for a %s", missing)
+			fmt.Fprintln(p.Stderr, "waiting for a", missing)
 		}
 		if time.Now().After(deadline) {
 			return r, fmt.Errorf("no %s appeared within %s; see 'muster discover %s --status any', or raise --timeout",

@@ -1,6 +1,7 @@
 package release
 
 import (
+	"cmp"
 	"fmt"
 	"os"
 	"strconv"
@@ -83,17 +84,15 @@ func LogChanges(printLines func(string)) func(api.Rollout) {
 }
 
 func showEnabled(policy *registry.Policy) string {
-	text := fmt.Sprintf("automatic rollouts are enabled for %s, with a duration of %s", policy.Service, policy.AutoRollout)
 	var accepted []string
 	for _, r := range policy.Rollouts {
 		if r.State.Accepted() {
 			accepted = append(accepted, r.Version)
 		}
 	}
-	if len(accepted) == 0 {
-		return text + "; no version is accepted yet"
-	}
-	return text + "; accepted versions: " + strings.Join(accepted, ", ")
+	const format = "automatic rollouts are enabled for %s, with a duration of %s\n"
+	return fmt.Sprintf(format, policy.Service, policy.AutoRollout) +
+		paragraph("accepted versions: "+cmp.Or(strings.Join(accepted, ", "), "none"))
 }
 
 // showStep describes a running rollout.

@@ -9,45 +9,48 @@ import (
 )
 
 func running() api.Rollout {
-	r := api.Rollout{Service: "payments", Plan: []float64{50, 90}}
-	r.RolloutSummary = api.RolloutSummary{Version: strings.Repeat("f", 40), State: registry.RolloutRunning, Share: 50}
-	r.RolloutDetails = registry.RolloutDetails{ID: 7, Step: 1}
-	return r
+	return api.Rollout{
+		Service:        "payments",
+		RolloutSummary: api.RolloutSummary{Version: strings.Repeat("f", 40), State: registry.RolloutRunning, Share: 5},
+		ID:             7,
+		Progress:       &api.RolloutProgress{Step: 1, Duration: registry.Duration(registry.DefaultRolloutDuration)},
+	}
 }
 
 func TestLogHasShortLinesForChangesOnly(t *testing.T) {
 	var log strings.Builder
 	show := LogChanges(func(lines string) { log.WriteString(lines) })
-	r := running()
-	r.Warning = strings.Repeat("a long warning \x1b ", 20)
-	for _, r.WaitingFor = range []string{"", "200 calls (1 so far)", "", "200 calls (25 so far)", "an instance"} {
-		r.Canary.Calls++
+	for calls, step := range []int{1, 1, 1, 2, 2} {
+		r := running()
+		r.Warning = strings.Repeat("a long warning \x1b ", 20)
+		r.Progress.Step = step
+		r.Progress.Canary.Calls = uint64(calls)
 		show(r)
 	}
-	r.Step++
-	show(r)
+	ended := running()
+	ended.State, ended.Progress = registry.RolloutPromoted, nil
+	ended.Reason.Canary.Calls = 1234
+	show(ended)
 
-	for text, want := range map[string]int{"waiting for": 3, "warning:": 1, "started at": 1, "\x1b": 0} {
+	for text, want := range map[string]int{"step 1": 1, "step 2": 1, "warning:": 1, "CALLS": 1, "1234": 1, "\x1b": 0} {
 		if got := strings.Count(log.String(), text); got != want {
 			t.Errorf("got %q %d times, want %d, in:\n%s", text, got, want, &log)
 		}
 	}
-	for line := range strings.Lines(log.String() + showFigures(r)) {
+	for line := range strings.Lines(log.String()) {
 		if len(line) > 100 {
 			t.Errorf("the line is too long: %s", line)
 		}
 	}
 }
 
-func TestVerdictIsNeverThatOfTheNextRollout(t *testing.T) {
-	next := running()
-	next.State = registry.RolloutPromoted
-	next.RolloutDetails = registry.RolloutDetails{ID: 9, PreviousID: 7, PreviousState: registry.RolloutRolledBack}
-	if r, err := verdictBefore(next, running()); err != nil || r.State != registry.RolloutRolledBack {
-		t.Errorf("got %s and the error %v, want a rollback", r.State, err)
-	}
-	next.PreviousID = 8
-	if r, err := verdictBefore(next, running()); err == nil {
-		t.Errorf("got %s, want an error", r.State)
+// The last reading can end after the duration.
+func TestClockStopsAtTheEndOfItsBar(t *testing.T) {
+	p := running().Progress
+	for elapsed, want := range map[registry.Duration]int{0: 0, p.Duration / 4: 10, 2 * p.Duration: 40} {
+		p.Elapsed = elapsed
+		if clock := showClock(p); strings.Count(clock, "#") != want {
+			t.Errorf("got %q, want %d marks", clock, want)
+		}
 	}
 }

@@ -49,8 +49,10 @@ The command sets auto_rollout in the policy. It is refused while the service has
 				return cli.Usagef("--duration must be positive; 'muster rollout disable' turns rollouts off")
 			}
 			return p.WithService(cmd.Context(), args[0], func(s cli.Service) error {
-				if _, unversioned := s.Healthy[""]; unversioned {
-					p.Hintf("warning: instances without the metadata 'version' start no rollout; use --meta version=VERSION")
+				if len(s.Healthy) == 0 {
+					p.Hintf("warning: %s has no instances, so its first version gets no comparison", args[0])
+				} else if _, unversioned := s.Healthy[""]; unversioned {
+					p.Hintf("warning: instances without a version start no rollout; use --meta version=VERSION")
 				}
 				return setAutoRollout(cmd.Context(), p, s.Policy, duration, showEnabled)
 			})
@@ -70,15 +72,15 @@ calls again, even one of a rejected version.`,
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return p.WithService(cmd.Context(), args[0], func(s cli.Service) error {
-				text := "automatic rollouts are disabled for " + s.Policy.Service
+				text := "automatic rollouts are disabled for " + s.Policy.Service + "\n"
 				if s.Policy.ModifyIndex == 0 && len(s.Healthy) == 0 {
 					return unknownService(s)
 				} else if s.Policy.RolloutDuration() == 0 {
-					return p.Print(s.Policy, text+"\n")
+					return p.Print(s.Policy, text)
 				}
 				for _, r := range s.Policy.Rollouts {
 					if !r.State.Accepted() && s.Healthy[r.Version] > 0 {
-						p.Hintf("warning: version %q was not accepted, and now gets its full share of the calls", r.Version)
+						p.Hintf("warning: version %q was not accepted, and now gets its full share", r.Version)
 					}
 				}
 				return setAutoRollout(cmd.Context(), p, s.Policy, 0, func(*registry.Policy) string { return text })
@@ -88,11 +90,11 @@ calls again, even one of a rejected version.`,
 }
 
 func setAutoRollout(
-	ctx context.Context, p *cli.Program, policy registry.Policy, duration time.Duration, show func(*registry.Policy) string,
+	ctx context.Context, p *cli.Program, policy registry.Policy, d time.Duration, show func(*registry.Policy) string,
 ) error {
-	policy.AutoRollout = new(registry.Duration(duration))
+	policy.AutoRollout = new(registry.Duration(d))
 	return cli.Send(ctx, p, apiclient.SetPolicy(policy, 0), func(r apiclient.Response[api.PolicyResponse]) string {
-		return paragraph(show(&r.Body.Policy))
+		return show(&r.Body.Policy)
 	})
 }
 
@@ -131,8 +133,8 @@ func rolloutStatus(p *cli.Program) *cobra.Command {
 command changes nothing, however it ends.
 
 The exit status is 0 if the version is accepted, and 1 if it is rejected. It is 8 if the version has had no healthy
-instance within --timeout. Once the rollout is running, --timeout no longer applies, and the command also waits through
-an outage of the cluster.
+instance within --timeout, or if the command is interrupted. It is 3 if automatic rollouts are disabled. Once the
+rollout is running, --timeout no longer applies, and the command also waits through an outage of the cluster.
 
 With -o json and no version, the command prints the latest rollout at once, and the exit status is 0 in every state.`,
 		Example: `  muster rollout status payments 2.4 --timeout 5m
@@ -146,6 +148,9 @@ With -o json and no version, the command prints the latest rollout at once, and 
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r, err := awaitVerdict(cmd.Context(), p, args)
+			if err != nil && cmd.Context().Err() != nil {
+				err = errors.New("interrupted before the verdict; nothing was changed, so a running rollout goes on")
+			}
 			if err != nil && cli.ExitStatus(err) == cli.ExitFailed {
 				// A pipeline stops the instances after the status of a rejection, so no other failure may have it.
 				return cli.WithStatus(cli.ExitTimeout, err)
@@ -174,11 +179,7 @@ func awaitVerdict(ctx context.Context, p *cli.Program, args []string) (r api.Rol
 	if err != nil || (len(args) == 1 && p.Connection.Format.Value != cli.FormatTable) {
 		return r, err
 	}
-	r, err = Follow(ctx, client, r, newDisplay(p))
-	if err != nil && ctx.Err() != nil {
-		err = fmt.Errorf("the rollout goes on; 'muster rollout status %s %s' shows it", r.Service, r.Version)
-	}
-	return r, err
+	return Follow(ctx, client, r, newDisplay(p))
 }
 
 // printVerdict returns an error unless the version is accepted.

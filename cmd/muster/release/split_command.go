@@ -49,7 +49,7 @@ Without shares, the command shows them, with the calls of the last minute.`,
 			}
 			return p.WithService(cmd.Context(), args[0], func(s cli.Service) error {
 				switch {
-				case remove:
+				case remove && s.Policy.RolloutDuration() == 0:
 					s.Policy.Split = nil
 				case len(shares) == 0:
 					return showSplit(cmd.Context(), p, s)
