@@ -151,17 +151,18 @@ func requireFollows(t *testing.T, used func() string) {
 	await(t, "after the last deregistration", none, used)
 }
 
-// requireFollowsRollback expects that a tool stops using a version with a share of 0. Call it after [requireFollows].
+// requireFollowsRollback expects that a tool stops using a rejected version.
+// Call it after [requireFollows].
 func requireFollowsRollback(t *testing.T, used func() string) {
 	t.Helper()
 	registerInstance(t, first)
 	registerInstance(t, second)
-	await(t, "before the rollout", first+" "+second, used)
-	// The tool reports no calls, so the rollout gives up.
-	rollout := exec.CommandContext(t.Context(), testcluster.Binary(t), "rollout", "payments", second, "--max-wait",
-		"1s", "--addr", devAPI)
-	if output, _ := rollout.CombinedOutput(); !strings.Contains(string(output), "was undecided") {
-		t.Fatalf("got %s, want no verdict", output)
+	await(t, "before the rollback", first+" "+second, used)
+	for _, args := range [][]string{{"enable", "payments"}, {"abort", "payments", second}} {
+		args = append([]string{"rollout", "--addr", devAPI}, args...)
+		if output, err := exec.CommandContext(t.Context(), testcluster.Binary(t), args...).CombinedOutput(); err != nil {
+			t.Fatalf("muster %s: %v: %s", args, err, output)
+		}
 	}
 	await(t, "after the rollback", first, used)
 }

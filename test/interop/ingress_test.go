@@ -279,11 +279,11 @@ func TestIngressReleases(t *testing.T) {
 }
 
 func (s *site) testRollback(t *testing.T) {
-	must(t, s.operator("split shop broken=0"))
+	must(t, s.operator("rollout enable shop"))
 	s.startExpress("shop", "broken")
 	stop := s.order(t)
 	began := time.Now()
-	err := s.operator("rollout shop broken --max-wait 2m")
+	err := s.operator("rollout status shop broken")
 	took := time.Since(began)
 	stop()
 	t.Logf("the rollback took %v", took.Round(time.Second))
@@ -292,7 +292,7 @@ func (s *site) testRollback(t *testing.T) {
 	}
 }
 
-// The broken version still runs, with a share of 0.
+// The broken version still runs, and is rejected.
 func (s *site) testRollingRestart(t *testing.T) {
 	stop := s.order(t)
 	for range 3 {
@@ -308,7 +308,8 @@ func (s *site) testRollingRestart(t *testing.T) {
 }
 
 func (s *site) testCanary(t *testing.T) {
-	must(t, s.operator("split shop 2=5"))
+	must(t, s.operator("rollout disable shop"))
+	must(t, s.operator("split shop broken=0 2=5"))
 	s.startExpress("shop", "2")
 	s.awaitVersion(t, "2")
 
