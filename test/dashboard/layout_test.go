@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/musterhq/muster/api"
 )
 
 func TestPageOfAServiceHasAnOrderAndRepeatsNothing(t *testing.T) {
@@ -21,7 +19,9 @@ func TestPageOfAServiceHasAnOrderAndRepeatsNothing(t *testing.T) {
 	payments[1].ID = "payments:" + payments[1].Address
 	payments[2].ID = "x:" + payments[2].Address + "0"
 	register(t, node, payments...)
-	send(t, http.MethodPut, node+api.PathRollout("payments"), `{"version": "2.9.0"}`)
+	enableRollouts(t, node, "payments", "1h")
+	startVersion(t, node, "payments", "2.9.0", "p4")
+	send(t, http.MethodDelete, instanceURL(node, "payments", "p4"), "")
 	// The last step of the plot has more failures than the last minute.
 	reportSteadyCalls(t, node, "web", "payments", 3*time.Minute, 20, 5)
 	reportSteadyCalls(t, node, "orders", "payments", 30*time.Second, 20, 50)
@@ -52,14 +52,15 @@ func TestTwentyHealthyServicesFitOnOneScreen(t *testing.T) {
 			reportSteadyCalls(t, node, "web", name, 5*time.Minute, uint64(1+7*n*n), 0)
 		}
 		if n%3 == 0 {
-			send(t, http.MethodPut, node+api.PathRollout(name), `{"version": "2.9.0"}`)
+			enableRollouts(t, node, name, "1h")
+			startVersion(t, node, name, "2.9.0", "canary")
 		}
 	}
 	b.open(node)
 	b.await("h1", `^All 20 services are healthy\.$`)
 	b.await(".services [data-step]", `^(\S+ ){19}web$`)
 	b.await(".no-calls", "It calls")
-	b.await(".rollout-badge", "waiting")
+	b.await(".rollout-badge", "at 5%")
 	b.await("#since-yesterday", "^Since yesterday")
 	b.inspect("twenty-services")
 	b.awaitOnScreen(".services tr")

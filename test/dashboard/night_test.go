@@ -126,7 +126,7 @@ func TestNightIsToldAfterARestart(t *testing.T) {
 	n.crash(search[1])
 	n.await("crashed", "why")
 
-	n.await("", "rollout", "payments", "2.4", "--detach")
+	n.await("", "rollout", "enable", "payments")
 	canary := n.start("payments", 3, fakeservice.Behavior{Version: "2.4", FailedShare: 1})
 	n.await("rolled back", "why")
 	for _, i := range canary {

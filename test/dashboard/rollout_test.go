@@ -3,14 +3,28 @@
 package dashboard
 
 import (
+	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 )
+
+func enableRollouts(t *testing.T, node, service, duration string) {
+	send(t, "PUT", node+api.PathPolicy(service), fmt.Sprintf(`{"auto_rollout": %q}`, duration))
+}
+
+func startVersion(t *testing.T, node, service, version string, ids ...string) {
+	for n, i := range instances(service, len(ids)) {
+		i.ID = ids[n]
+		i.Metadata["version"] = version
+		register(t, node, i)
+	}
+}
 
 // release is a real rollout of payments. Only its calls are invented.
 type release struct {
@@ -21,21 +35,10 @@ type release struct {
 	ids          []string
 }
 
-func (r *release) start() {
-	body := fmt.Sprintf(`{"version": %q, "steps": [5, 25], "step_time": "5s"}`, r.version)
-	send(r.t, "PUT", r.node+api.PathRollout("payments"), body)
-}
+func (r *release) start() { startVersion(r.t, r.node, "payments", r.version, r.ids...) }
 
-func (r *release) startInstances() {
-	for n, i := range instances("payments", len(r.ids)) {
-		i.ID = r.ids[n]
-		i.Metadata["version"] = r.version
-		register(r.t, r.node, i)
-	}
-}
-
-// callUntil reports 100 calls a second until the version has a share.
-func (r *release) callUntil(share float64) {
+// callUntil reports 100 calls a second until the rollout is as wanted.
+func (r *release) callUntil(isWanted func(api.Rollout) bool) {
 	client, err := apiclient.New(r.node)
 	if err != nil {
 		r.t.Fatal(err)
@@ -43,21 +46,23 @@ func (r *release) callUntil(share float64) {
 	defer client.Close()
 	for range 90 {
 		time.Sleep(time.Second)
-		policy, err := apiclient.Do(r.t.Context(), client, apiclient.GetPolicy("payments", apiclient.Query{}))
+		rollout, err := apiclient.Do(r.t.Context(), client, apiclient.GetRollout("payments", r.version))
 		if err != nil {
 			r.t.Fatal(err)
 		}
-		if rollout := policy.Body.Rollout; rollout.State != registry.RolloutWaiting && rollout.Share == share {
+		if isWanted(rollout.Body) {
 			return
 		}
-		r.reportSecond(policy.Body)
+		r.reportSecond(rollout.Body)
 	}
-	r.t.Fatalf("%s has not reached %g%%", r.version, share)
+	r.t.Fatalf("the rollout of %s does not advance", r.version)
 }
 
-func (r *release) reportSecond(p registry.Policy) {
-	canary := uint64(p.Rollout.Share)
-	failed := uint64(p.Rollout.Share * r.failedShare)
+func hasEnded(r api.Rollout) bool { return r.Progress == nil }
+
+func (r *release) reportSecond(rollout api.Rollout) {
+	canary := uint64(rollout.Share)
+	failed := uint64(rollout.Share * r.failedShare)
 	report := api.CallReport{
 		From: "orders", To: "payments", Period: registry.Duration(time.Second), Count: 100, Failed: failed,
 	}
@@ -67,7 +72,7 @@ func (r *release) reportSecond(p registry.Policy) {
 		}
 		latencies := []api.LatencyBucket{{UpTo: registry.Duration(20 * time.Millisecond), Count: count}}
 		report.Tries = append(report.Tries,
-			api.TryReport{Version: version, Result: result, Count: count, Latencies: latencies, Policy: p.ModifyIndex})
+			api.TryReport{Version: version, Result: result, Count: count, Latencies: latencies, Policy: rollout.ID})
 	}
 	add(r.old, api.ResultSuccess, 100-canary)
 	add(r.version, api.ResultSuccess, canary-failed)
@@ -89,32 +94,93 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	b.open(node)
 	b.show("services/payments")
 
-	good := release{t: t, node: node, old: "2.8.0", version: "2.9.0", ids: []string{"p3", "p4"}}
+	enableRollouts(t, node, "payments", "30s")
+	b.await(".policy", `Automatic rollouts 30s each Accepted versions 2\.8\.0$`)
+
+	good := release{t: t, node: node, old: "2.8.0", version: "2.9.0", ids: []string{"p3"}}
 	good.start()
-	b.await(".rollout", `^Rolling out 2\.9\.0 Waiting for a healthy instance`)
-	b.await(".rollout .count", `^Started at \S+ by 127\.0\.0\.1\.`)
-	b.inspect("rollout-waiting")
-	good.startInstances()
-	good.callUntil(25)
-	b.await(".rollout", `Step 2 of 3 .* Waiting for 200 successful calls .* 25% to 2\.9\.0 75% to 2\.8\.0`)
-	b.await(".steps .present", "^25%$")
-	b.await(".rollout tbody", `^2\.9\.0 \d+ 0% 0% \d+ ms \d+ ms 0 The rest \d+ 0%`)
-	b.await(".event.k-release", "had 25% of the calls after")
+	b.await(".rollout", `^Rolling out 2\.9\.0 Step 1 of 2\. Compared for \ds of 30s\. 5% to 2\.9\.0 95% to 2\.8\.0`)
+	good.callUntil(func(r api.Rollout) bool { return r.Progress.Canary.Median > 0 && r.Progress.Canary.Calls > 100 })
+	b.await(".rollout", `Step 2 of 2\. .* 33\.33% to 2\.9\.0 66\.67% to 2\.8\.0`)
+	b.await(".steps .present", "^Fair share$")
+	b.await(".rollout tbody", `^2\.9\.0 \d+ 0% 0% 0% \d+ ms \d+ ms 0 Baseline \S+ 0%`)
+	b.await(".event.k-release", "began its rollout")
 	b.inspect("rollout-running")
-	good.callUntil(100)
-	b.await(".rollout", `^2\.9\.0 was promoted .* 100% to 2\.9\.0 0% to 2\.8\.0 .* muster rollout payments --abort$`)
+	good.callUntil(hasEnded)
+	b.await(".rollout", `^2\.9\.0 was promoted .* no worse than the baseline.* Abort…$`)
 	b.inspect("rollout-promoted")
 
 	bad := release{t: t, node: node, old: "2.9.0", version: "3.0.0", ids: []string{"p5", "p6"}, failedShare: 0.8}
 	bad.start()
-	bad.startInstances()
-	bad.callUntil(0)
-	b.await(".rollout", `^3\.0\.0 was rolled back .* calls failed \(80%\)`)
+	bad.callUntil(hasEnded)
+	b.await(".rollout", `^3\.0\.0 was rolled back .* calls to the canary failed \(80%\)`)
 	b.await("h1", `^payments version 3\.0\.0 failing$`)
 	b.await(".event.k-rollback", `payments 3\.0\.0 rolled back: `)
+	b.await(".policy", `Accepted versions 2\.9\.0 and 2\.8\.0 Rejected versions 3\.0\.0$`)
 	b.inspect("rollout-rolled-back")
 	b.show("services")
 	b.await(".rollout-badge", `3\.0\.0 rolled back$`)
 	b.await(".services", `version 3\.0\.0 fails 80% of its tries \(status 5xx\)`)
 	b.inspect("rollout-overview")
+}
+
+func TestRolloutIsChangedAfterAConfirmation(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	node := startNode(t)
+	confirm := func(action, question string) {
+		t.Helper()
+		b.click("#" + action)
+		b.await(".rollout .actions", question)
+		b.click(".rollout .main")
+	}
+	enableRollouts(t, node, "payments", "1h")
+	startVersion(t, node, "payments", "1", "p1")
+	b.open(node)
+	b.await(".rollout-badge", `1 accepted without a comparison$`)
+	b.show("services/payments")
+	b.await(".rollout", `^1 was accepted without a comparison .* No instance of an accepted version was registered`)
+	confirm("abort", `^Version 1 will be rejected, .* Cancel Abort 1$`)
+	b.await(".rollout .error", "no other accepted version")
+	b.inspect("rollout-skipped")
+
+	// The open question must not apply to the next version.
+	startVersion(t, node, "payments", "2", "p2")
+	b.await(".rollout", `^Rolling out 2 .* Abort… Promote…$`)
+	confirm("abort", `Abort 2$`)
+	b.await(".rollout", `^2 was rolled back .* Aborted on request.* Promote… Retry…$`)
+	confirm("retry", `Retry 2$`)
+	b.await(".rollout", `^Rolling out 2 `)
+	send(t, "DELETE", instanceURL(node, "payments", "p1"), "")
+	b.await(".rollout", `The rollout is paused.* 100% to 2 `)
+	confirm("promote", `Promote 2$`)
+	b.await(".rollout", `^2 was promoted `)
+}
+
+func TestServiceWithoutARolloutShowsAndRequestsNone(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	node := startNode(t)
+	register(t, node, instances("payments", 2)...)
+	send(t, "PUT", node+api.PathPolicy("payments"), `{"split": {"2.9.0": 5}}`)
+	b.open(node + "/ui/#/services/payments")
+	b.await(".policy", `^Policy Split 2\.9\.0: 5%, rest: 95%$`)
+	const requests = `performance.getEntriesByType('resource').filter(r => r.name.includes('/v1/rollouts/')).length`
+	b.inspect("rollout-disabled")
+	if n := eval[int](b, requests); n > 0 {
+		t.Errorf("got %d requests for a rollout, want none", n)
+	}
+
+	// Enabling accepts the running version, which is no rollout.
+	enableRollouts(t, node, "payments", "1h")
+	b.await(".policy", `Accepted versions 2\.8\.0$`)
+	testutil.Eventually(t, timeout, func() error {
+		if eval[int](b, requests) < 2 {
+			return errors.New("the page has not read the rollout")
+		}
+		return nil
+	})
+	if eval[bool](b, `Boolean(document.querySelector('.rollout'))`) {
+		t.Error("the page shows a rollout")
+	}
 }

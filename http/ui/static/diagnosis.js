@@ -106,7 +106,9 @@ function failingVersionOf(calls, service) {
   const tries = outlierVersionOf(calls);
   if (!tries?.version) return undefined;
   const instances = [...service.instances.values()].filter(instance => instance.metadata?.version === tries.version);
-  const hasOwnShare = Object.hasOwn(state.policies.get(service.name)?.split ?? {}, tries.version);
+  const {split = {}, rollouts = []} = state.policies.get(service.name) ?? {};
+  const hasOwnShare = Object.hasOwn(split, tries.version) ||
+    rollouts.some(r => r.version === tries.version && ['running', 'rolled_back'].includes(r.state));
   if (instances.length === 1 && !hasOwnShare) return undefined; // The name of the instance says more.
   const named = new Set(ids(calls.instances));
   const failed = instances.filter(instance => named.has(instance.id)).length;

@@ -62,7 +62,7 @@ const isFailedStart = ({instance}) => instance?.rule === 'start_failed';
 // without the TTL that has run out, or the output of a check that has passed.
 function worthShowing(transitions) {
   const step = ({instance, rollout, incident}) =>
-    [instance?.rule, instance?.to, instance?.output, instance?.exit?.count, rollout?.share, incident?.begin].join();
+    [instance?.rule, instance?.to, instance?.output, instance?.exit?.count, rollout?.stage, incident?.begin].join();
   if (distinct(transitions.map(step)).length > 1) return transitions;
   const [{instance}] = transitions;
   const hasDetails = instance?.rule === 'lease_expired' || (instance?.to === 'healthy' && instance.output);

@@ -1,12 +1,36 @@
 // The policy of a service, and the share of the calls that it gives each version.
 
 import {definitions} from './components.js';
+import {isAvailable} from './diagnosis.js';
 import {h} from './dom.js';
-import {compareNames} from './format.js';
+import {compareNames, list} from './format.js';
 import {state} from './state.js';
 
-/** Returns the split of a service as a Map from version to percent. It is empty if there is none. */
-export const splitOf = name => new Map(Object.entries(state.policies.get(name)?.split ?? {}));
+/** Returns the versions that a service with automatic rollouts remembers, as {version, state, cap}, the latest last. */
+export const rolloutsOf = name => state.policies.get(name)?.rollouts ?? [];
+
+/**
+ * Returns the shares that callers follow, as a Map from version to percent. It is empty if there are none. For
+ * automatic rollouts, it computes them like Rollouts.Split in the package registry.
+ */
+export function splitOf(name) {
+  const split = new Map(Object.entries(state.policies.get(name)?.split ?? {}));
+  const unaccepted = rolloutsOf(name).filter(rollout => !isAccepted(rollout));
+  if (!unaccepted.length) return split;
+  const available = [...state.services.get(name)?.instances.values() ?? []].filter(isAvailable);
+  const weightOf = instances => instances.reduce((sum, {weight}) => sum + weight, 0);
+  const byVersion = Map.groupBy(available, ({metadata}) => unaccepted.find(r => r.version === metadata?.version));
+  const baseline = weightOf(byVersion.get(undefined) ?? []);
+  byVersion.delete(undefined);
+  for (const [rollout, instances] of byVersion) {
+    const fair = Math.floor(100 * 100 * weightOf(instances) / (weightOf(instances) + baseline)) / 100;
+    const limit = baseline > 0 && rollout.cap || 100;
+    split.set(rollout.version, rollout.state === 'running' ? Math.min(fair, limit) : 0);
+  }
+  return split;
+}
+
+const isAccepted = rollout => rollout.state === 'promoted' || rollout.state === 'skipped';
 
 export const restOf = split => Math.round(100 * [...split.values()].reduce((rest, share) => rest - share, 100)) / 100;
 
@@ -19,11 +43,18 @@ export function policyOf(name) {
   const policy = state.policies.get(name);
   if (!policy) return null;
   const {access, sticky, routes = []} = policy;
-  const split = splitOf(name);
+  const split = new Map(Object.entries(policy.split ?? {}));
+  function versions(isWanted) {
+    const latestFirst = rolloutsOf(name).filter(isWanted).map(({version}) => version).reverse();
+    return latestFirst.length > 0 && list(latestFirst, 5);
+  }
   const shares = [...split.keys()].sort(compareNames).map(version => `${versionName(version)}: ${split.get(version)}%`);
   const entries = [
     ['Allowed callers', access && `${access.allow.join(', ') || 'none'} (${access.enforce ? 'enforced' : 'not enforced'})`],
     ['Split', split.size > 0 && [...shares, `rest: ${restOf(split)}%`].join(', ')],
+    ['Automatic rollouts', policy.auto_rollout && `${policy.auto_rollout} each`],
+    ['Accepted versions', versions(isAccepted)],
+    ['Rejected versions', versions(rollout => rollout.state === 'rolled_back')],
     ['Sticky', sticky && (sticky.header ? `header ${sticky.header}` : `cookie ${sticky.cookie}`)],
     ['Pin header', policy.pin_header],
     ['Calls', limitsOf(policy)],

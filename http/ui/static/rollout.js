@@ -1,135 +1,146 @@
 // The latest rollout of a service: a section for its page, and a badge for lists.
 
-import {now} from './api.js';
-import {columnHead} from './components.js';
-import {h} from './dom.js';
-import {DAY, SECOND, compareNames, distinct, exactClock, figure, list, number, parseDuration, percent, sentence} from './format.js';
+import {now, write} from './api.js';
+import {button, columnHead} from './components.js';
+import {h, redraw, redrawAndFocus} from './dom.js';
+import {
+  DAY, SECOND, compareNames, distinct, exactClock, figure, list, number, parseDuration, percent, sentence,
+} from './format.js';
 import {PERIODS, pollEvents} from './history.js';
-import {restOf, splitOf, versionName} from './policy.js';
-import {poll, state} from './state.js';
+import {restOf, rolloutsOf, splitOf, versionName} from './policy.js';
+import {hasNoLeader, may, nodeIsDown, poll} from './state.js';
 
-const STATES = {waiting: 'waiting', running: 'running', promoted: 'promoted', rolled_back: 'rolled back', undecided: 'undecided'};
+const VERDICTS = {promoted: 'promoted', skipped: 'accepted without a comparison', rolled_back: 'rolled back'};
+
+const ACTIONS = {
+  abort: {
+    label: 'Abort', states: ['running', 'promoted', 'skipped'],
+    effect: 'will be rejected, and get calls only if no other version is healthy. Its instances keep running.',
+  },
+  promote: {
+    label: 'Promote', states: ['running', 'rolled_back'],
+    effect: 'will be accepted at once, and its instances will get their full share of the calls.',
+  },
+  retry: {
+    label: 'Retry', states: ['rolled_back'],
+    effect: 'will get another rollout as soon as it has a healthy instance.',
+  },
+};
 
 const MIN_EXCESS = 0.01; // of failures that are shown in red; the leader has the same limit
 
-const isActive = rollout => rollout.state === 'waiting' || rollout.state === 'running';
-
-// The watch brings the state and the share. Like the CLI, this returns a rollout until a day after its end.
-function recentRollout(name) {
-  const rollout = state.policies.get(name)?.rollout;
-  const isRecent = rollout && (isActive(rollout) || now() - Date.parse(rollout.since) < DAY);
-  return isRecent ? rollout : null;
-}
-
-/** Returns a badge such as "2.4 at 25%", or null. */
+/** Returns a badge such as "2.4 at 5%", or null. A verdict is shown while it is among the events of the last day. */
 export function rolloutBadge(name) {
-  const rollout = recentRollout(name);
-  if (!rollout) return null;
-  const text = `${rollout.version} ${rollout.state === 'running' ? `at ${rollout.share}%` : STATES[rollout.state]}`;
-  return h('span', {class: 'rollout-badge ' + rollout.state, title: 'Rollout: ' + text},
+  const {version, state} = rolloutsOf(name).at(-1) ?? {};
+  const isVerdict = ({service, rollout}) => service === name && rollout?.version === version && rollout.stage === state;
+  const isRecent = () => pollEvents(PERIODS.day).data?.events.some(event => event.transitions.some(isVerdict));
+  if (!state || (state !== 'running' && !isRecent())) return null;
+  const text = `${version} ${VERDICTS[state] ?? `at ${splitOf(name).get(version) ?? 0}%`}`;
+  return h('span', {class: 'rollout-badge ' + state, title: 'Rollout: ' + text},
     h('span', {class: 'sr-only'}, 'rollout: '), text);
 }
 
+const pathOf = name => 'rollouts/' + encodeURIComponent(name);
+
+// The policy lists the versions that were running when rollouts were enabled, but they have had no rollout.
+const isNews = ({warning, since, reason}) =>
+  warning || (now() - Date.parse(since) < DAY && reason.code !== 'already_running');
+
 /** The section for the page of a service, or null. Its details need a token that may read the service. */
-export function rolloutOf({name, available}) {
-  const rollout = recentRollout(name);
-  if (!rollout) return null;
-  const {data} = poll('rollouts/' + encodeURIComponent(name), SECOND);
-  const details = data?.version === rollout.version && data.state === rollout.state && data;
+export function rolloutOf(view, {name, available}) {
+  const latest = rolloutsOf(name).at(-1);
+  if (!latest) return null;
+  const {data} = poll(`${pathOf(name)}?version=${encodeURIComponent(latest.version)}`, SECOND);
+  const rollout = data ?? latest;
+  const isRunning = rollout.state === 'running';
+  if (!isRunning && !(data && isNews(data))) return null;
+  const {progress, reason, message, warning} = rollout;
+  const sides = progress ?? reason;
   return h('section', {key: 'rollout', class: 'rollout ' + rollout.state, 'aria-labelledby': 'rollout-title'},
     h('h2', {id: 'rollout-title'}, title(rollout)),
-    details && h('p', {}, status(details)),
-    details && details.warning && h('p', {class: 'caution'}, sentence(details.warning)),
+    data && h('p', {}, progress ? status(progress) : sentence(message)),
+    warning && h('p', {class: 'caution'}, sentence(warning)),
     h('div', {key: 'body', class: 'rollout-body'},
-      h('div', {}, shareBar(splitOf(name), rollout, available), details && steps(details)),
-      details && details.step > 0 && h('div', {class: 'rollout-figures'}, figures(details))),
-    details && h('p', {key: 'origin', class: 'count'}, origin(details)));
+      isRunning && h('div', {}, shareBar(splitOf(name), rollout.version, available), progress && steps(progress)),
+      (sides?.canary || sides?.baseline) && h('div', {class: 'rollout-figures'}, figures(rollout.version, sides))),
+    data && controls(view, data));
 }
 
-function title(rollout) {
-  if (isActive(rollout)) return `Rolling out ${rollout.version}`;
-  return [`${rollout.version} was ${STATES[rollout.state]} `, h('span', {}, `at ${exactClock(Date.parse(rollout.since))}`)];
+function title({version, state, since}) {
+  if (state === 'running') return `Rolling out ${version}`;
+  return [`${version} was ${VERDICTS[state]} `, h('span', {}, `at ${exactClock(Date.parse(since))}`)];
 }
 
-function status(details) {
-  if (!isActive(details)) return sentence(details.message);
-  const {step, plan, since, waiting_for: waitingFor} = details;
-  return [
-    step > 0 && `Step ${step} of ${plan.length} began at ${exactClock(Date.parse(since))}. `,
-    waitingFor && `Waiting for ${waitingFor}.`,
-  ];
-}
+const status = ({step, elapsed, duration}) => `Step ${step} of 2. Compared for ${elapsed} of ${duration}.`;
 
-// Returns who has started a rollout, if the events of the last day have that.
-function starterOf({service, id}) {
-  const isStart = ({index, rollout}) => index === id && rollout?.stage === 'started';
-  return pollEvents(PERIODS.day, service).data?.events.find(event => event.transitions.some(isStart))?.by;
-}
-
-function origin(details) {
-  const starter = starterOf(details);
-  const canGoBack = details.state === 'promoted' ? Boolean(details.replaced) : isActive(details) || details.share > 0;
-  return [
-    `Started at ${exactClock(Date.parse(details.started_at))}${starter ? ' by ' + starter : ''}.`,
-    canGoBack && [' To go back: ', h('code', {}, `muster rollout ${details.service} --abort`)],
-  ];
-}
-
-// Returns the groups between which callers divide their calls. The one with the version of the rollout is first.
-function groupsOf(split, rollout, available) {
-  const versions = distinct(available.map(instance => instance.metadata?.version ?? '')).sort(compareNames);
-  const isInvolved = version => version === rollout.version || rollout.replaced?.includes(version);
-  const groups = [...split]
-    .filter(([version, share]) => share > 0 || isInvolved(version))
-    .map(([version, share]) => ({versions: [version], share}));
-  groups.push({versions: versions.filter(version => !split.has(version)), share: restOf(split)});
-  for (const group of groups) group.isNew = group.versions.includes(rollout.version);
-  return groups.sort((a, b) => b.isNew - a.isNew);
-}
-
-function shareBar(split, rollout, available) {
-  const groups = groupsOf(split, rollout, available);
-  let left = 0;
-  const parts = groups.filter(group => group.share > 0).map(({share, isNew}) => {
-    const part = h('rect', {class: isNew && 'new', x: left + '%', width: share + '%', height: 16, rx: 3});
-    left += share;
-    return part;
-  });
-  const label = ({versions, share, isNew}) => h('li', {class: isNew && 'new'},
-    h('b', {}, `${share}%`), ' to ', versions.length ? list(versions.map(versionName), 3) : 'the rest, which has no instance');
-  return [
-    h('ul', {class: 'shares', 'aria-label': 'Shares of the calls'}, groups.map(label)),
-    h('svg', {class: 'share-bar', width: '100%', height: 16, 'aria-hidden': 'true'}, parts),
-  ];
-}
-
-function steps(details) {
-  const isPromoted = details.state === 'promoted';
-  if (isPromoted && details.step === 0) return null; // There was nothing to compare with.
-  function item(label, n) {
-    const step = n + 1;
-    if (isPromoted || step < details.step) return h('li', {class: 'passed'}, '✓ ', label);
-    if (step > details.step) return h('li', {}, label);
-    return h('li', {class: 'present', 'aria-current': 'step'}, !isActive(details) && '✕ ', label);
+// Shows the buttons, or the question that one of them has opened. Another version or state closes the question.
+function controls(view, {service, version, state, id, started_at: startedAt}) {
+  const subject = [id, state].join();
+  if (view.question?.subject !== subject) view.question = null;
+  function ask(action) {
+    view.question = action && {subject, action};
+    redrawAndFocus('.rollout .actions button');
   }
-  return h('ol', {class: 'steps', 'aria-label': 'Steps'}, [...details.plan.map(share => `${share}%`), 'Promotion'].map(item));
+  async function send() {
+    const {question} = view;
+    question.failure = await write('POST', `${pathOf(service)}/${question.action}`, {version});
+    redraw();
+  }
+  if (view.question) {
+    const {label, effect} = ACTIONS[view.question.action];
+    return h('div', {key: 'question', class: 'actions', onkeydown: ({key}) => { if (key === 'Escape') ask(null); }},
+      h('p', {}, `Version ${version} ${effect}`),
+      button('Cancel', () => ask(null), {class: 'button'}),
+      button(`${label} ${version}`, send, {class: 'button main'}),
+      view.question.failure && h('p', {class: 'error', role: 'alert'}, view.question.failure));
+  }
+  const disabled = hasNoLeader() || nodeIsDown() || !may('write', service);
+  return h('div', {key: 'actions', class: 'actions'},
+    h('p', {class: 'count'}, `Started at ${exactClock(Date.parse(startedAt))}.`),
+    Object.entries(ACTIONS).filter(([, {states}]) => states.includes(state))
+      .map(([action, {label}]) => button(label + '…', () => ask(action), {class: 'button', id: action, disabled})));
 }
 
-function figures({version, canary, rest}) {
+function shareBar(split, canary, available) {
+  const share = split.get(canary) ?? 0;
+  const versions = distinct(available.map(instance => instance.metadata?.version ?? '')).sort(compareNames);
+  const baseline = versions.filter(version => !split.has(version)).map(versionName);
+  return [
+    h('ul', {class: 'shares', 'aria-label': 'Shares of the calls'},
+      h('li', {}, h('b', {}, `${share}%`), ` to ${canary}`),
+      baseline.length > 0 && h('li', {}, h('b', {}, `${restOf(split)}%`), ' to ', list(baseline, 3))),
+    h('svg', {class: 'share-bar', width: '100%', height: 16, 'aria-hidden': 'true'},
+      h('rect', {width: '100%', height: 16, rx: 3}),
+      h('rect', {class: 'new', width: share + '%', height: 16, rx: 3})),
+  ];
+}
+
+function steps({step}) {
+  function item(label, n) {
+    if (n + 1 < step) return h('li', {class: 'passed'}, '✓ ', label);
+    return h('li', n + 1 === step ? {class: 'present', 'aria-current': 'step'} : {}, label);
+  }
+  return h('ol', {class: 'steps', 'aria-label': 'Steps'}, ['At most 5%', 'Fair share', 'Verdict'].map(item));
+}
+
+// A reason leaves out a side whose figures are all 0.
+const NO_FIGURES = {calls: 0, failed: 0, stalled: 0, client_errors: 0, crashes: 0, median: '0s', p90: '0s'};
+
+function figures(version, {canary = NO_FIGURES, baseline = NO_FIGURES}) {
   const latency = text => parseDuration(text) ? `${figure(parseDuration(text))} ms` : '–';
-  const failedShare = group => group.failed / Math.max(group.calls, 1);
-  function row(name, group, other) {
-    const failsMore = failedShare(group) >= failedShare(other) + MIN_EXCESS;
-    const share = part => group.calls ? percent(part / group.calls) : '–';
+  function row(name, side, other) {
+    const share = field => side.calls ? percent(side[field] / side.calls) : '–';
+    const isWorse = field => side[field] / side.calls >= other[field] / Math.max(other.calls, 1) + MIN_EXCESS;
+    const compared = field => h('span', {class: isWorse(field) && 'error'}, share(field));
     const cells = [
-      number(group.calls), h('span', {class: failsMore && 'error'}, share(group.failed)), share(group.client_errors),
-      latency(group.median), latency(group.p90), number(group.crashes),
+      number(side.calls), compared('failed'), compared('stalled'), share('client_errors'),
+      latency(side.median), latency(side.p90), number(side.crashes),
     ];
     return h('tr', {}, h('th', {scope: 'row'}, name), cells.map(cell => h('td', {class: 'num'}, cell)));
   }
-  const heads = ['Calls', 'Failed', '4xx', 'Median', 'p90', 'Crashes'];
+  const heads = ['Calls', 'Failed', 'Stalled', '4xx', 'Median', 'p90', 'Crashes'];
   return h('table', {'aria-label': 'Figures of the rollout'},
-    h('caption', {}, 'First tries during the whole rollout'),
+    h('caption', {}, 'First tries of calls. The latency leaves out the warm-up.'),
     h('thead', {}, h('tr', {}, columnHead('Version'), heads.map(head => columnHead(head, 'num')))),
-    h('tbody', {}, row(version, canary, rest), row('The rest', rest, canary)));
+    h('tbody', {}, row(version, canary, baseline), row('Baseline', baseline, canary)));
 }

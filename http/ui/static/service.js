@@ -41,7 +41,7 @@ export function service(view, name) {
         registered ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
       callsTo(name) && failedTries([callsTo(name)]),
       callsWarning(),
-      rolloutOf(summary),
+      rolloutOf(view, summary),
       servicePlots(view, name, history.transitions),
       registered && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {key: 'tools', class: 'tools'},
         searchField(view, 'Find instances', 'Id, tag or address')),
