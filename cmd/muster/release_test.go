@@ -306,3 +306,24 @@ func TestRestoreWarnsThatItDisablesRollouts(t *testing.T) {
 	run(t, addr, "snapshot restore "+path).wantHint("automatic rollouts are now disabled for payments")
 	run(t, addr, "rollout status payments").wantError(exitNotFound, "disabled")
 }
+
+// Muster can't tell a machine that returns with an old version from going back on purpose.
+func TestDoctorNamesAnOldVersionThatReturns(t *testing.T) {
+	m := startSecureMesh(t)
+	const startOld = "register shop --id old --address 127.0.0.1 --port 1 --meta version=1"
+	const finished = "no release was left unfinished"
+	m.operator(startOld).wantSuccess()
+	m.operator("rollout enable shop").wantSuccess()
+	m.operator("register shop --id new --address 127.0.0.1 --port 2 --meta version=2").wantSuccess()
+	m.operator("doctor").wantOutput(finished)
+	m.operator("rollout promote shop 2").wantSuccess()
+	m.operator("deregister shop old").wantSuccess()
+	m.operator("doctor").wantOutput(finished)
+
+	m.operator(startOld).wantSuccess()
+	m.operator("doctor").wantOutput("shop: the accepted versions 1, 2 share the calls", "muster rollout abort shop")
+	m.operator("rollout abort shop 1").wantSuccess()
+	m.operator("doctor").wantOutput(finished)
+	m.operator("deregister shop new").wantSuccess()
+	m.operator("doctor").wantOutput("shop: all calls go to a rejected version")
+}

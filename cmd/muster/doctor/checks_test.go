@@ -225,6 +225,48 @@ func TestOnlyAnOldUnfinishedSplitIsAWarning(t *testing.T) {
 	}
 }
 
+func TestRolloutProblems(t *testing.T) {
+	paused := func(age time.Duration) api.Rollout {
+		return api.Rollout{
+			StartedAt: registry.TimeOf(time.Now().Add(-age)), Progress: &api.RolloutProgress{}, Warning: "it is paused",
+		}
+	}
+	advancing := paused(time.Hour)
+	advancing.Warning = ""
+	for name, test := range map[string]struct {
+		healthy []string
+		running api.Rollout
+		want    string
+	}{
+		"finished deploy":          {healthy: []string{"2", "2"}},
+		"finished rollback":        {healthy: []string{"2", "bad"}},
+		"baseline without version": {healthy: []string{"", "bad"}},
+		"no instance":              {},
+		"old version":              {healthy: []string{"2", "1", "bad"}, want: "the accepted versions 1, 2 share"},
+		"only a rejected version":  {healthy: []string{"bad"}, want: "no other one is healthy: bad"},
+		"old version in a rollout": {healthy: []string{"1", "2", "canary"}, running: advancing},
+		"short pause":              {healthy: []string{"bad", "canary"}, running: paused(time.Minute)},
+		"long pause":               {running: paused(time.Hour), want: "no verdict for 1h"},
+	} {
+		p := &registry.Policy{AutoRollout: new(registry.Duration(4 * time.Minute)), Rollouts: registry.Rollouts{
+			{Version: "1", State: registry.RolloutSkipped},
+			{Version: "2", State: registry.RolloutPromoted},
+			{Version: "bad", State: registry.RolloutRolledBack},
+		}}
+		if test.running.Progress != nil {
+			p.Rollouts = append(p.Rollouts, registry.Rollout{Version: "canary", State: registry.RolloutRunning})
+		}
+		var healthy []*registry.Instance
+		for _, version := range test.healthy {
+			healthy = append(healthy, &registry.Instance{Metadata: map[string]string{"version": version}})
+		}
+		got, _ := rolloutProblem(p, healthy, test.running)
+		if !strings.Contains(got, test.want) || (got == "") != (test.want == "") {
+			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
 func TestServicesCAs(t *testing.T) {
 	ca := func(days int, issuer string, trusted ...string) *auth.ServicesStatus {
 		return &auth.ServicesStatus{Issuer: issuer, Trusted: trusted, ExpiresAt: time.Now().AddDate(0, 0, days)}

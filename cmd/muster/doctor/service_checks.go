@@ -97,8 +97,8 @@ func (s *survey) checkCalls() (f findings) {
 	return f.orOK("less than 1%% of the calls to each service fail")
 }
 
-// checkSplits finds releases that were forgotten, and old versions that have returned after one.
-// It ignores splits with only shares of 0, because every rollout ends with one.
+// checkSplits finds releases that were left unfinished, with a manual split or with automatic rollouts.
+// It ignores splits with only shares of 0, because a finished release leaves such a split.
 func (s *survey) checkSplits() (f findings) {
 	if s.policiesErr != nil || !s.cluster.Writes.Available {
 		return skip("the policies could not be listed")
@@ -108,32 +108,49 @@ func (s *survey) checkSplits() (f findings) {
 		hasShares := p.Split.Rest() < allCalls
 		if hasShares && age > forgottenAfter {
 			message := fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours())
-			advice := fmt.Sprintf("Finish the release with 'muster rollout', "+
-				"or change the shares with 'muster split %s'.", p.Service)
-			f.add(Warning, "", message, advice)
+			f.add(Warning, "", message,
+				fmt.Sprintf("Finish the release, and remove the shares with 'muster split %s --clear'.", p.Service))
 		}
-		if versions := versionsInRest(p.Split, s.released[p.Service]); len(versions) > 1 {
-			message := fmt.Sprintf("%s: the versions %s share the calls without a rollout",
-				p.Service, escape.Line(strings.Join(versions, ", ")))
-			const advice = "Unless a rolling restart is under way, stop the instances of the old version."
-			f.add(Warning, "", message, advice)
+		if problem, advice := rolloutProblem(p, s.healthy[p.Service], s.running[p.Service]); problem != "" {
+			f.add(Warning, "", p.Service+": "+escape.Line(problem), advice)
 		}
 	}
 	if more := len(f) - maxNamedServices; more > 0 {
 		f = f[:maxNamedServices]
 		f.add(Warning, "", fmt.Sprintf("further services with an unfinished release: %d", more),
-			"Run 'muster policy' to see all splits.")
+			"Run 'muster policy' to see all splits and automatic rollouts.")
 	}
-	return f.orOK("no release has been unfinished for a day")
+	return f.orOK("no release was left unfinished")
 }
 
-// versionsInRest returns the versions of the instances that have no share of their own, sorted.
-func versionsInRest(split registry.Split, instances []*registry.Instance) (versions []string) {
-	for _, i := range instances {
-		if !split.Lists(i.Version()) && split.Rest() > 0 {
-			versions = append(versions, i.Version())
+// rolloutProblem returns empty strings if the automatic rollouts of a service need no attention. The
+// last argument is zero unless a rollout is running.
+func rolloutProblem(p *registry.Policy, healthy []*registry.Instance, running api.Rollout) (problem, advice string) {
+	var accepted, rejected []string
+	for _, r := range p.Rollouts {
+		switch {
+		case !slices.ContainsFunc(healthy, func(i *registry.Instance) bool { return i.Version() == r.Version }):
+		case r.State.Accepted():
+			accepted = append(accepted, r.Version)
+		case r.State == registry.RolloutRolledBack:
+			rejected = append(rejected, r.Version)
 		}
 	}
-	slices.Sort(versions)
-	return slices.Compact(versions)
+	isUsable := func(i *registry.Instance) bool { return !p.Rollouts.IsRejected(i.Version()) }
+	age := time.Since(running.StartedAt.Time())
+	switch {
+	case len(rejected) > 0 && !slices.ContainsFunc(healthy, isUsable):
+		return "all calls go to a rejected version, because no other one is healthy: " + strings.Join(rejected, ", "),
+			fmt.Sprintf("Deploy an accepted version or a fix. If the rollback was a mistake, "+
+				"run 'muster rollout promote %s VERSION'.", p.Service)
+	case running.Progress != nil && running.Warning != "" && age > p.RolloutDuration():
+		return fmt.Sprintf("%s has had no verdict for %s: %s",
+				running.Version, registry.Duration(age.Round(time.Second)), running.Warning),
+			fmt.Sprintf("Run 'muster why %s' to see what happened to the instances.", p.Service)
+	case len(accepted) > 1 && p.Rollouts.Running() == nil:
+		return "the accepted versions " + strings.Join(accepted, ", ") + " share the calls, and no rollout is running",
+			fmt.Sprintf("Unless a deploy is under way, stop the instances of the unwanted version, "+
+				"or take it out with 'muster rollout abort %s VERSION'.", p.Service)
+	}
+	return "", ""
 }

@@ -77,8 +77,9 @@ type survey struct {
 	policies    api.PolicyList
 	policiesErr error
 
-	// released has the healthy instances of each service whose latest rollout has ended.
-	released map[string][]*registry.Instance
+	// These maps have the services with automatic rollouts.
+	healthy map[string][]*registry.Instance
+	running map[string]api.Rollout // only while a rollout is running
 
 	lastDay    api.HistoryEventList
 	lastDayErr error
@@ -175,21 +176,28 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 	return s, ctx.Err()
 }
 
-// readPolicies sets the fields policies and released.
+// readPolicies sets the fields policies, healthy and running.
 func (s *survey) readPolicies(ctx context.Context) (err error) {
 	if s.policies, err = get(ctx, s.client, apiclient.ListPolicies()); err != nil {
 		return err
 	}
-	s.released = map[string][]*registry.Instance{}
+	s.healthy, s.running = map[string][]*registry.Instance{}, map[string]api.Rollout{}
 	for _, p := range s.policies.Policies {
-		if len(p.Rollouts) == 0 || p.Rollouts.Running() != nil {
+		if len(p.Rollouts) == 0 {
 			continue
 		}
 		found, err := get(ctx, s.client, apiclient.Discover(p.Service, apiclient.Query{}))
 		if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
 			return err
 		}
-		s.released[p.Service] = found.Instances
+		s.healthy[p.Service] = found.Instances
+
+		if canary := p.Rollouts.Running(); canary != nil {
+			s.running[p.Service], err = get(ctx, s.client, apiclient.GetRollout(p.Service, canary.Version))
+			if err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }
