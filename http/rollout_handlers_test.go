@@ -143,7 +143,8 @@ func TestServiceMetricsShowTheLatestRollout(t *testing.T) {
 	f := newFixture(t)
 	want := func(sample string) {
 		t.Helper()
-		f.wantServiceMetrics("rollout_share", []string{`muster_service_rollout_share_ratio{service="payments",` + sample})
+		const prefix = `muster_service_rollout_share_ratio{service="payments",`
+		f.wantServiceMetrics("rollout_share", []string{prefix + sample})
 	}
 	f.startRollout("payments")
 	want(`state="running",version="2"} 0.05`)

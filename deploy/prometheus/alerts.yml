@@ -139,7 +139,7 @@ groups:
         # It fires for 30 minutes, also if the next rollout replaces the series.
         expr: |
           time() - max by (job, service, version, state) (
-            max_over_time(muster_service_rollout_timestamp_seconds{state=~"rolled_back|undecided"}[30m])
+            max_over_time(muster_service_rollout_timestamp_seconds{state="rolled_back"}[30m])
           ) < 30 * 60
         labels: {severity: warning}
         annotations: {summary: "The rollout of {{ $labels.service }} {{ $labels.version }} has failed. Run 'muster why {{ $labels.service }}'."}

@@ -198,13 +198,15 @@ tests:
       - {alertname: MusterServicesCAsDiffer, eval_time: 29m, exp_alerts: []}
       - {alertname: MusterServicesCAsDiffer, eval_time: 44m, exp_alerts: *differ}
 
-  - name: a rollback, which the next rollout soon replaces, and an old one
+  - name: a rollback, which the next rollout soon replaces, an old one, and rollouts that were just enabled
     interval: 1m
     input_series:
       - {series: 'muster_service_rollout_timestamp_seconds{job="j", service="web", version="2", state="running"}', values: 0 0 stale}
       - {series: 'muster_service_rollout_timestamp_seconds{job="j", service="web", version="2", state="rolled_back"}', values: _ _ 100 stale}
       - {series: 'muster_service_rollout_timestamp_seconds{job="j", service="web", version="3", state="promoted"}', values: _ _ _ 170x40}
       - {series: 'muster_service_rollout_timestamp_seconds{job="j", service="old", version="2", state="rolled_back"}', values: -3600x40}
+      - series: 'muster_service_rollout_timestamp_seconds{job="j", service="enabled", version="1", state="skipped"}'
+        values: 0x40
     alert_rule_test:
       - {alertname: MusterRolloutFailed, eval_time: 1m, exp_alerts: []}
       - alertname: MusterRolloutFailed

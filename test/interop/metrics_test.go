@@ -385,17 +385,23 @@ func startWithTraffic(t *testing.T, flags ...string) *testcluster.Processes {
 	return cluster
 }
 
-// rollBack begins a rollout of a service and aborts it.
+// rollBack begins a rollout of a service and aborts it. The abort is refused until the baseline is healthy.
 func rollBack(t *testing.T, node, service string) {
 	t.Helper()
-	call := func(method, body string) {
-		response, err := testcluster.Do(t.Context(), method, node+"/v1/rollouts/"+service, body)
-		if err != nil || response.Status != http.StatusOK {
-			t.Fatalf("%s of the rollout: got %s, %v, want status 200", method, response.Body, err)
-		}
+	call := func(method, path, body string) {
+		testutil.Eventually(t, timeout, func() error {
+			response, err := testcluster.Do(t.Context(), method, node+"/v1/"+path, body)
+			if err == nil && response.Status >= http.StatusMultipleChoices {
+				err = fmt.Errorf("%s %s: got %s, want success", method, path, response.Body)
+			}
+			return err
+		})
 	}
-	call(http.MethodPut, `{"version": "2"}`)
-	call(http.MethodDelete, "")
+	canary := "services/" + service + "/instances/canary"
+	call(http.MethodPut, "policies/"+service, `{"auto_rollout": "1h"}`)
+	call(http.MethodPut, canary, `{"address": "127.0.0.4", "port": 8080, "metadata": {"version": "2"}}`)
+	call(http.MethodPost, "rollouts/"+service+"/abort", `{"version": "2"}`)
+	call(http.MethodDelete, canary, "")
 }
 
 // sendTraffic makes one call of each kind. It returns an error if a call of a node's API has failed.
