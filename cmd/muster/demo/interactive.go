@@ -12,6 +12,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
+	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/tracing"
 )
 
@@ -156,32 +157,42 @@ func (d *liveDemo) startRollout(ctx context.Context, bad bool) {
 		d.eventf("The rollout of %s is still running.", d.releasing)
 		return
 	}
-	rollout, err := d.samples.StartVersion(ctx, bad)
+	changed, err := d.samples.EnableRollouts(ctx)
 	if err != nil {
-		d.eventf("The new version could not be started: %v", err)
+		d.eventf("Automatic rollouts could not be enabled: %s", cli.ErrorMessage(err))
 		return
+	} else if changed {
+		d.eventf("Ran 'muster rollout enable payments --duration %s'.", rolloutDuration)
 	}
 
-	d.releasing = rollout.Version
-	if bad {
-		d.eventf("payments %s is bad: it passes its health checks, but fails a fifth of its calls.", rollout.Version)
+	version, err := d.samples.StartVersion(ctx, bad)
+	d.releasing = version
+	if err != nil {
+		d.endRollout(ctx, fmt.Errorf("payments %s could not be started: %w", version, err))
+		return
 	}
-	d.eventf("Ran 'muster rollout payments %s' with short steps, and started its instances.", rollout.Version)
+	d.eventf("Started %d instances of payments %s. Muster begins the rollout by itself.", newInstances, version)
+	if bad {
+		d.eventf("The version is bad: it passes its health checks, but fails a fifth of its calls.")
+	}
 	d.eventf("Watch it at %s/ui/#/services/payments", d.cluster.Nodes[0].URL())
 
 	// If the user quits during the rollout, this goroutine ends with the process.
-	go func() {
-		printProgress := func(line string) { d.eventf("%s", line) }
-		d.rolloutEnded <- d.samples.AwaitVerdict(context.WithoutCancel(ctx), rollout, printProgress)
-	}()
+	go func() { d.rolloutEnded <- d.samples.AwaitVerdict(context.WithoutCancel(ctx), version, d.printEvents) }()
 }
 
-// endRollout stops the instances that get no more calls.
+// printEvents prints each line of a text as an event.
+func (d *liveDemo) printEvents(text string) {
+	for line := range strings.Lines(text) {
+		d.eventf("%s", strings.TrimSuffix(line, "\n"))
+	}
+}
+
+// endRollout does the work of a deploy tool. It stops the new version after an error, and otherwise
+// the old ones.
 func (d *liveDemo) endRollout(ctx context.Context, err error) {
 	if err != nil {
-		for line := range strings.SplitSeq(err.Error(), "\n") {
-			d.eventf("%s", line)
-		}
+		d.printEvents(err.Error())
 		d.samples.StopVersions(ctx, func(version string) bool { return version == d.releasing })
 		d.eventf("Stopped the instances of %s.", d.releasing)
 	} else {
