@@ -94,8 +94,8 @@ func TestUsersStayWithTheCanaryWhenItsShareGrows(t *testing.T) {
 	if len(users) < 50 {
 		t.Fatalf("the canary has only %d users", len(users))
 	}
-	for _, next := range []registry.Snapshot{rolloutSnapshot(0, "a1", "a2", "c1"), rolloutSnapshot(0, "a2", "c1", "c2")} {
-		s.SetSnapshot(next)
+	for _, ids := range [][]string{{"a1", "a2", "c1"}, {"a2", "c1", "c2"}} {
+		s.SetSnapshot(rolloutSnapshot(0, ids...))
 		if slices.ContainsFunc(users, func(user string) bool { return versionFor(t, s, lb.Query{Key: user}) != "c" }) {
 			t.Error("a user has returned to the baseline")
 		}
@@ -105,7 +105,8 @@ func TestUsersStayWithTheCanaryWhenItsShareGrows(t *testing.T) {
 func TestRetryPrefersAWorkingBaseline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serviceWith(t, rolloutSnapshot(0, "a1", "a2", "c1", "c2", "r1"),
-			lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1}), lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1}))
+			lb.WithBreaker(breaker.Config{ConsecutiveFailures: 1}),
+			lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1}))
 		for range 100 {
 			if got := triedVersions(t, s, lb.Query{}, lb.Outcome{}); got != "aacc" && got != "caac" {
 				t.Fatalf("the tries went to %q", got)

@@ -102,7 +102,9 @@ func (p *picker) doneFunc(
 ) func(balancer.DoneInfo) {
 	start := time.Now()
 	report := callOptionsOf(ctx).report
-	begun := traffic.Try{Instance: call.Instance(), Retry: report.hasSent(), Policy: call.Policy(), Pinned: call.Pinned()}
+	begun := traffic.Try{
+		Instance: call.Instance(), Retry: report.hasSent(), Policy: call.Policy(), Pinned: call.Pinned(),
+	}
 	var stall *traffic.StallTimer
 	if !stream { // gRPC does not tell a balancer when the headers arrive, so the timer runs until the end.
 		stall = p.resolver.options.counter.StartStallTimer(p.resolver.service, begun)

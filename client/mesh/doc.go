@@ -19,6 +19,8 @@
 //     or if the caller or the policy of the service allows it. By default, it is sent again at
 //     most once. A request that was not sent can go to another instance, whatever its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.
+//   - If the canary of a rollout responds to a GET or HEAD with status 500, only the baseline gets
+//     the retry.
 //   - The retries and hedges of a service stay within its budget, except for a request that is
 //     sent again because a reused connection was closed.
 //   - If a retry is not possible or has no response, the caller gets the last response. It gets an

@@ -221,10 +221,14 @@ func TestWhichTriesStall(t *testing.T) {
 		header  []string
 		want    string
 	}{
-		"with a body":              {canary: late, body: func() io.Reader { return strings.NewReader("x") }, want: "new: 1 stalled"},
-		"hedged GET":               {canary: late, method: "GET", want: "new: 1 stalled"},
-		"proxied GET":              {canary: late, method: "GET", context: viaProxy, want: "new: 1 stalled"},
-		"in time":                  {canary: respondAfter(callreport.StallTime-time.Second, 200), want: "new: 1 success"},
+		"with a body": {
+			canary: late, body: func() io.Reader { return strings.NewReader("x") }, want: "new: 1 stalled",
+		},
+		"hedged GET":  {canary: late, method: "GET", want: "new: 1 stalled"},
+		"proxied GET": {canary: late, method: "GET", context: viaProxy, want: "new: 1 stalled"},
+		"in time": {
+			canary: respondAfter(callreport.StallTime-time.Second, 200), want: "new: 1 success",
+		},
 		"stream":                   {canary: late, context: WithStream, want: "new: 1 success"},
 		"pinned":                   {canary: late, header: []string{"Pin", "new"}},
 		"slow upload":              {canary: respondAfter(0, 200), body: slowUpload, want: "new: 1 success"},
@@ -281,7 +285,8 @@ func TestGRPCStreamThatCallerResetsIsSuccess(t *testing.T) {
 		body, w := io.Pipe()
 		time.AfterFunc(time.Second, func() { _ = w.CloseWithError(context.Canceled) })
 		ctx := proxied.NewContext(t.Context(), new(proxied.Call))
-		callAndRead(transport, newRequest(t, "POST", p.url(), body, "Content-Type", "application/grpc").WithContext(ctx))
+		request := newRequest(t, "POST", p.url(), body, "Content-Type", "application/grpc")
+		callAndRead(transport, request.WithContext(ctx))
 		traffictest.Want(t, source, "0 of 1 failed, 1 success")
 	})
 }
