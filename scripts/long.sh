@@ -15,7 +15,7 @@ Tests:
   simulate        simulate clusters with random faults in virtual time: SIMULATE=2700 seconds of real time
   soak            run a secure cluster with services, rollouts and faults, and check that nothing grows: SOAK=90 minutes
   mesh            restart and kill instances and the registry, and count the failed calls of the SDK: INSTANCES=20
-  releases        roll out good, failing and slow versions under load; kill the command and the nodes in every step
+  releases        roll out good, failing and slow versions under load; kill the leader or all nodes in each step
   rollouts        simulate the verdicts of muster rollout: ROLLOUTS=1000 in each scenario
   upgrade         upgrade three nodes one by one under load, from a Git revision: FROM=the latest release, or else HEAD
   health-checks   test health checks under faults, and measure their cost: CHECKS=300 seconds each, TARGETS=10000
@@ -64,7 +64,7 @@ soak)
 	MUSTER_SOAK_MINUTES=${SOAK:-90} long_test test 0 -artifacts -outputdir "$PWD/bin" ./soak
 	;;
 releases)
-	MUSTER_ROLLOUTS=1 long_test test 1h -parallel 3 -run TestRollouts ./mesh
+	MUSTER_ROLLOUTS=1 long_test test 1h -parallel 3 -run TestRollout ./mesh
 	;;
 rollouts)
 	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./node/rollout

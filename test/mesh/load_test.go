@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -135,6 +136,15 @@ func (l *load) requireNoFailure() {
 	l.t.Helper()
 	for _, f := range l.failed[:min(10, len(l.failed))] {
 		l.t.Errorf("a %s failed: %v", f.method, f.err)
+	}
+}
+
+// requireNoFailedGET fails the test if a GET has failed.
+func (l *load) requireNoFailedGET() {
+	l.t.Helper()
+	failed := slices.DeleteFunc(slices.Clone(l.failed), func(f failedCall) bool { return f.method != http.MethodGet })
+	if len(failed) > 0 {
+		l.t.Errorf("%d GETs failed, the first one with: %v", len(failed), failed[0].err)
 	}
 }
 

@@ -3,7 +3,6 @@ package mesh
 import (
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"strings"
@@ -19,21 +18,25 @@ import (
 var (
 	good    = fakeservice.Behavior{Latency: latency}
 	failing = fakeservice.Behavior{Latency: latency, FailedShare: 0.1}
+	broken  = fakeservice.Behavior{FailedShare: 1}
 	slow    = fakeservice.Behavior{Latency: 3 * latency}
 )
+
+func (e environment) addresses() string { return strings.Join(e.cluster.URLs(), ",") }
 
 // muster returns a command for the cluster, and what it will print.
 func (e environment) muster(t *testing.T, args ...string) (*exec.Cmd, *testutil.LogBuffer) {
 	cmd, output := exec.CommandContext(t.Context(), testcluster.Binary(t), args...), new(testutil.LogBuffer)
-	cmd.Env = append(os.Environ(), "MUSTER_ADDR="+strings.Join(e.cluster.URLs(), ","))
+	cmd.Env = append(os.Environ(), "MUSTER_ADDR="+e.addresses())
 	cmd.Stdout, cmd.Stderr = output, output
 	return cmd, output
 }
 
-func (e environment) split(t *testing.T, share string) {
+// run runs a command that must succeed.
+func (e environment) run(t *testing.T, args ...string) {
 	t.Helper()
-	if cmd, output := e.muster(t, "split", service, share); cmd.Run() != nil {
-		t.Fatalf("muster split: %s", output)
+	if cmd, output := e.muster(t, args...); cmd.Run() != nil {
+		t.Fatalf("muster %s: %s", strings.Join(args, " "), output)
 	}
 }
 
@@ -71,27 +74,23 @@ func (l *load) versions(calls int) map[string]int {
 func TestSplitAppliesAtOnceAndSurvivesItsCanary(t *testing.T) {
 	e := newEnvironment(t)
 	l := e.startLoad(t)
-	e.split(t, "2=0")
+	e.run(t, "split", service, "2=0")
 	canary := e.startCanary(good)
 	for range 2 {
 		for share, version := range map[string]string{"2=0": "", "2=100": "2"} {
-			e.split(t, share)
+			e.run(t, "split", service, share)
 			if got := l.versions(20); got[version] != 20 {
 				t.Errorf("after the split %s, these versions have responded: %v", share, got)
 			}
 		}
 	}
-	e.split(t, "2=50")
+	e.run(t, "split", service, "2=50")
 	l.await(e.callsPerSecond / 5)
 	for _, i := range canary {
 		i.Kill()
 	}
 	e.stop(l)
-	for _, call := range l.failed {
-		if call.method == http.MethodGet {
-			t.Errorf("a GET failed: %v", call.err)
-		}
-	}
+	l.requireNoFailedGET()
 	e.instances.requireHandledOnce(l)
 	t.Log(l)
 }
