@@ -55,7 +55,7 @@ var invocations = map[string][]invocation{
 		{arguments: "web --id b --port PORT"},
 		{arguments: "web --id c --port PORT --ttl 15s --keep", until: "web c at"},
 	},
-	"rollout":         {{arguments: "web"}, {arguments: "web --abort"}},
+	"rollout enable":  {{arguments: "web", extra: confirmations}},
 	"run":             {{arguments: "web --id d --port PORT", until: "registered web d"}},
 	"split":           {{arguments: "web"}, {arguments: "web --clear", extra: confirmations}},
 	"sync cluster":    {{arguments: "west --remove"}},
@@ -71,7 +71,7 @@ var invocations = map[string][]invocation{
 }
 
 // placeholders has the values for the arguments in usage lines.
-var placeholders = map[string]string{"SERVICE": "web", "ID": "a", "FILE": "backup.snapshot"}
+var placeholders = map[string]string{"SERVICE": "web", "ID": "a", "VERSION": "2", "FILE": "backup.snapshot"}
 
 // Each kind of node is frozen in turn, and comes first in the addresses. The commands are found in the binary, so a new
 // one is covered too. If it needs other arguments than its usage line names, it fails until it is in invocations.
@@ -131,7 +131,7 @@ func clusterCommands(t *testing.T, path []string) map[string][]invocation {
 	}
 
 	name := strings.Join(path, " ")
-	isOnlyAGroup := slices.Contains([]string{"", "snapshot", "sync", "tls", "token"}, name)
+	isOnlyAGroup := slices.Contains([]string{"", "rollout", "snapshot", "sync", "tls", "token"}, name)
 	if isOnlyAGroup || !strings.Contains(help, "--addr strings") {
 		return found
 	}

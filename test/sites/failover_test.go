@@ -23,9 +23,9 @@ func TestNothingCrossesWhileALocalInstanceIsHealthy(t *testing.T) {
 
 	east.muster("enforce", service, "off")
 	east.muster("enforce", service, "on")
-	east.muster("rollout", service, "east2", "--detach", "--steps", "50", "--step-time", "5s", "--min-calls", "50")
+	east.muster("rollout", "enable", service, "--duration", "15s")
 	next := east.startVersion("east2")
-	east.muster("rollout", service, "east2")
+	east.muster("rollout", "status", service, "east2")
 	must(t, local.Terminate())
 	l.await("east2")
 	l.wantNoFailure("enforce and a rollout", "east", "east2")

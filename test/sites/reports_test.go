@@ -30,8 +30,8 @@ func TestCopiesFollowTheHealthAtTheOtherSite(t *testing.T) {
 	west.register(service, "b", westB, "--meta", "version=2")
 	east.awaitCopies(soon, service, westA, westB)
 
-	west.muster("rollout", service, "2", "--detach")
-	west.muster("rollout", service, "--abort")
+	west.muster("rollout", "enable", service)
+	west.muster("rollout", "abort", service, "2")
 	east.awaitCopies(soon, service, westA)
 	west.muster("deregister", service, "b")
 	west.muster("maintenance", service, "a", "on")

@@ -44,26 +44,25 @@ func (s *system) operate(duration time.Duration) {
 	}
 }
 
-// release rolls out a new version of payments, and calls a function meanwhile. A slow version must go back.
+// release starts a new version of payments beside the old one, and calls a function during its rollout. It stops the
+// version that has lost. A slow version must be rolled back.
 func (s *system) release(slow bool, during func()) {
 	b := fakeservice.Behavior{Version: s.newName("v"), Latency: latency}
 	if slow {
 		b.Latency *= 10
 	}
 	s.t.Logf("%s rollout of %s, slow: %t", time.Now().Format(time.StampMilli), b.Version, slow)
-	s.muster("split", "payments", b.Version+"=0")
 	canary := s.startPayments(b)
 	result := make(chan error, 1)
 	go func() {
-		result <- s.tryMuster("rollout", "payments", b.Version, "--steps=25,50", "--step-time=20s", "--min-calls=50",
-			"--max-wait=15m")
+		result <- s.tryMuster("rollout", "status", "payments", b.Version, "--timeout=2m")
 	}()
 	during()
 	err := <-result
 	switch {
 	case !slow:
 		s.check(err)
-	case err == nil || !strings.Contains(err.Error(), "it was slow"):
+	case err == nil || !strings.Contains(err.Error(), "latency"):
 		s.check(fmt.Errorf("the slow version was not rolled back; error: %w", err))
 	}
 	if err != nil {

@@ -123,6 +123,7 @@ func startSystem(t *testing.T) *system {
 		s.muster("allow", service, "shop", "edge", "legacy", "tenant-*")
 		s.muster("enforce", service, "on", "--force")
 	}
+	s.muster("rollout", "enable", "payments", "--duration=1m")
 	testutil.Eventually(t, time.Minute, func() error {
 		return s.callFromAll(t.Context(), http.MethodGet, "legacy", http.StatusOK)
 	})
