@@ -221,6 +221,10 @@ func TestVerdicts(t *testing.T) {
 			tries:  both, phases: []phase{{41, 66, reports{failed("new", 180)}}},
 			state: promoted, code: passed, seconds: 145,
 		},
+		"the baseline has two short faults": {
+			tries: both, state: promoted, code: passed, seconds: 120,
+			phases: []phase{{10, 35, reports{good, failed("old", 180)}}, {40, 65, reports{good, failed("old", 180)}}},
+		},
 		"both are unhealthy, and the canary returns first": {
 			events: []event{health(11, "old", down), health(11, "new", down), health(61, "new", up), health(71, "old", up)},
 			tries:  both, state: promoted, code: passed, seconds: 180,
