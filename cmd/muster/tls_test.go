@@ -3,6 +3,7 @@ package main
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -95,6 +96,12 @@ func TestSecureCluster(t *testing.T) {
 	eventually(t, s.Ready)
 	const operator, shop = " --tls-dir pki/operator", " --ca-file pki/ca.crt --token-file shop.token"
 	addr := s.HTTPAddr()
+	eventually(t, func() error { // The log is idle only after the node has recorded its start.
+		if history := run(t, addr, "why"+operator).stdout; !strings.Contains(history, "n1") {
+			return fmt.Errorf("the history lacks the start of the node: %s", history)
+		}
+		return nil
+	})
 
 	var created api.CreatedToken
 	testutil.WriteFile(t, "config.yaml", "tls-dir: pki/operator")

@@ -147,45 +147,57 @@ With -o json and no version, the command prints the latest rollout at once, and 
 		},
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			r, err := awaitVerdict(cmd.Context(), p, args)
-			if err != nil && cmd.Context().Err() != nil {
+			err := showStatus(cmd.Context(), p, args)
+			_, isRejected := errors.AsType[rejectedError](err)
+			switch {
+			case err == nil, isRejected:
+				return err
+			case cmd.Context().Err() != nil:
 				err = errors.New("interrupted before the verdict; nothing was changed, so a running rollout goes on")
-			}
-			if err != nil && cli.ExitStatus(err) == cli.ExitFailed {
-				// A pipeline stops the instances after the status of a rejection, so no other failure may have it.
-				return cli.WithStatus(cli.ExitTimeout, err)
-			} else if err != nil {
+			case cli.ExitStatus(err) != cli.ExitFailed:
 				return err
 			}
-			if len(args) == 1 && p.Connection.Format.Value != cli.FormatTable {
-				return p.Print(r, "")
-			}
-			return printVerdict(cmd.Context(), p, r)
+			// A pipeline stops the instances after the status of a rejection, so no other failure may have it.
+			return cli.WithStatus(cli.ExitTimeout, err)
 		},
 	}
 }
 
-// awaitVerdict takes the arguments of 'muster rollout status'. For JSON and no version, it does not wait.
-func awaitVerdict(ctx context.Context, p *cli.Program, args []string) (r api.Rollout, _ error) {
-	client, err := p.Connection.Client()
-	if err != nil {
-		return r, err
+// rejectedError is the verdict on a version that was rolled back.
+type rejectedError string
+
+func (e rejectedError) Error() string { return string(e) }
+
+// showStatus takes the arguments of 'muster rollout status'.
+func showStatus(ctx context.Context, p *cli.Program, args []string) error {
+	if len(args) == 2 {
+		r, err := awaitRollout(ctx, p, args[0], args[1])
+		if err != nil {
+			return err
+		}
+		return awaitVerdict(ctx, p, r)
 	}
-	if len(args) == 1 {
-		r, err = cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(args[0], ""))
-	} else {
-		r, err = awaitRollout(ctx, p, args[0], args[1])
+	latest, err := cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(args[0], ""))
+	switch {
+	case err != nil:
+		return err
+	case p.Connection.Format.Value != cli.FormatTable:
+		return p.Print(latest, "")
 	}
-	if err != nil || (len(args) == 1 && p.Connection.Format.Value != cli.FormatTable) {
-		return r, err
-	}
-	return Follow(ctx, client, r, newDisplay(p))
+	return awaitVerdict(ctx, p, latest)
 }
 
-// printVerdict returns an error unless the version is accepted.
-func printVerdict(ctx context.Context, p *cli.Program, r api.Rollout) error {
+// awaitVerdict shows a rollout until it ends, and returns nil if its version is accepted.
+func awaitVerdict(ctx context.Context, p *cli.Program, r api.Rollout) error {
+	err := p.WithClient(func(client *apiclient.Client) (err error) {
+		r, err = Follow(ctx, client, r, newDisplay(p))
+		return err
+	})
+	if err != nil {
+		return err
+	}
 	if !r.State.Accepted() {
-		return errors.Join(p.Print(r, ""), errors.New(Verdict(r)))
+		return errors.Join(p.Print(r, ""), rejectedError(Verdict(r)))
 	}
 	// Callers avoid a single broken instance, so such an instance does not fail the rollout.
 	// RecentCalls adds a hint about it.
