@@ -229,7 +229,7 @@ func TestWhichTriesStall(t *testing.T) {
 		"in time": {
 			canary: respondAfter(callreport.StallTime-time.Second, 200), want: "new: 1 success",
 		},
-		"stream":                   {canary: late, context: WithStream, want: "new: 1 success"},
+		"stream":                   {canary: late, context: WithStream, want: "new: 1 stalled"},
 		"pinned":                   {canary: late, header: []string{"Pin", "new"}},
 		"slow upload":              {canary: respondAfter(0, 200), body: slowUpload, want: "new: 1 success"},
 		"late after a slow upload": {canary: late, body: slowUpload, want: "new: 1 stalled"},
