@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/codec"
 )
@@ -79,20 +78,11 @@ func (r RolloutChange) change(s rolloutService) error {
 	}
 	switch {
 	case r.Action == api.RolloutAbort && record.State != registry.RolloutRolledBack:
-		others := s.versions()
-		delete(others, r.Version)
-		if others.Baseline(s.rollouts()).Healthy == 0 {
-			return fmt.Errorf("%w: no other accepted version of %s is healthy, so nothing could take the calls of %s; "+
-				"deploy one first", fault.ErrConflict, r.Service, r.Version)
-		}
-		s.end(r.Version, registry.RolloutRolledBack, registry.RolloutReason{Code: registry.VerdictAborted})
+		return s.abort(r.Version)
 	case r.Action == api.RolloutPromote && !record.State.Accepted():
 		s.end(r.Version, registry.RolloutPromoted, registry.RolloutReason{Code: registry.VerdictManual})
-	case r.Action == api.RolloutRetry && record.State.Accepted():
-		return fmt.Errorf("%w: %s %s is accepted, and only a rejected version can be retried",
-			fault.ErrConflict, r.Service, r.Version)
-	case r.Action == api.RolloutRetry && record.State == registry.RolloutRolledBack:
-		s.retry(r.Version)
+	case r.Action == api.RolloutRetry && record.State != registry.RolloutRunning:
+		return s.retry(r.Version)
 	}
 	return nil
 }
@@ -101,20 +91,19 @@ func (r RolloutChange) change(s rolloutService) error {
 // The policy can be nil. The error matches [registry.ErrPolicyNotFound] if automatic rollouts are
 // disabled, and otherwise [registry.ErrRolloutNotFound].
 func FindRollout(service string, policy *registry.Policy, version string) (*registry.Rollout, error) {
-	switch {
-	case policy.RolloutDuration() == 0:
-		return nil, fmt.Errorf("%w: automatic rollouts are disabled for %s; 'muster rollout enable %[2]s' enables them",
-			registry.ErrPolicyNotFound, service)
-	case version == "" && len(policy.Rollouts) > 0:
-		return policy.Rollouts.Latest(), nil
-	case version == "":
-		return nil, fmt.Errorf("%w: %s has had no healthy instance with the metadata 'version'",
-			registry.ErrRolloutNotFound, service)
-	case policy.Rollouts.Find(version) == nil:
-		return nil, fmt.Errorf("%w: %s has no healthy instance with the metadata version=%s",
-			registry.ErrRolloutNotFound, service, version)
+	if policy.RolloutDuration() == 0 {
+		const format = "%w: automatic rollouts are disabled for %s; 'muster rollout enable %[2]s' enables them"
+		return nil, fmt.Errorf(format, registry.ErrPolicyNotFound, service)
 	}
-	return policy.Rollouts.Find(version), nil
+	record, metadata := policy.Rollouts.Latest(), "'version'"
+	if version != "" {
+		record, metadata = policy.Rollouts.Find(version), "version="+version
+	}
+	if record == nil { // A healthy instance would have started a rollout.
+		const format = "%w: %s has no healthy instance with the metadata %s"
+		return nil, fmt.Errorf(format, registry.ErrRolloutNotFound, service, metadata)
+	}
+	return record, nil
 }
 
 // DecideRollout is a decision of the leader about a running rollout.

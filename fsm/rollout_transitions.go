@@ -1,9 +1,11 @@
 package fsm
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/registry/sitecopy"
@@ -135,14 +137,41 @@ func (s rolloutService) end(version string, state registry.RolloutState, why reg
 	s.record(*r)
 }
 
-// retry makes a version new again.
-func (s rolloutService) retry(version string) {
+// abort rejects a version, unless its calls would have nowhere to go.
+func (s rolloutService) abort(version string) error {
+	others := s.versions()
+	isServing := others[version].Healthy > 0
+	delete(others, version)
+	if isServing && others.Baseline(s.rollouts()).Healthy == 0 {
+		return fmt.Errorf("%w: no other accepted version of %s is healthy, so nothing could take the calls of %s; "+
+			"deploy one first", fault.ErrConflict, s.name, version)
+	}
+	if isServing && s.rollouts().InBaseline(version) {
+		s.endFirstStep() // as if its instances had left
+	}
+	s.end(version, registry.RolloutRolledBack, registry.RolloutReason{Code: registry.VerdictAborted})
+	return nil
+}
+
+// retry makes a rejected version new again.
+func (s rolloutService) retry(version string) error {
+	startsNow := s.versions()[version].Healthy > 0
+	switch canary := s.rollouts().Running(); {
+	case !s.rollouts().IsRejected(version):
+		return fmt.Errorf("%w: %s %s is accepted, and only a rejected version can be retried",
+			fault.ErrConflict, s.name, version)
+	case startsNow && canary != nil:
+		return fmt.Errorf("%w: a retry would supersede the rollout of %s %s; wait for its verdict, or abort it first",
+			fault.ErrConflict, s.name, canary.Version)
+	}
 	isRetried := func(r registry.Rollout) bool { return r.Version == version }
 	s.store(slices.DeleteFunc(slices.Clone(s.rollouts()), isRetried))
-	s.record(registry.Rollout{Version: version})
-	if s.versions()[version].Healthy > 0 {
+	newAgain := registry.Rollout{Version: version}
+	s.record(newAgain)
+	if startsNow {
 		s.start(version)
 	}
+	return nil
 }
 
 func (s rolloutService) store(rollouts registry.Rollouts) {

@@ -102,5 +102,10 @@ func summarizeRollout(all registry.Rollouts, r *registry.Rollout, versions catal
 
 // hasAlternative reports whether a version that is not rejected has a healthy instance.
 func hasAlternative(rollouts registry.Rollouts, versions catalog.Versions) bool {
-	return versions.Baseline(rollouts).Healthy > 0 || versions.CanaryShare(rollouts) > 0
+	for version, count := range versions {
+		if count.Healthy > 0 && !rollouts.IsRejected(version) {
+			return true
+		}
+	}
+	return false
 }

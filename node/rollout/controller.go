@@ -105,8 +105,10 @@ func (c *Controller) lead(ctx context.Context, r *run) {
 	defer c.removeRun(r)
 	var j judge
 	counters := c.config.Calls.NewReader()
+	// The policy with the index r.id is the first one that has this canary. A new leader discards the tries
+	// so far, because it does not know at which shares or during which outages they were made.
+	counters.Tries(ctx, r.service, r.id)
 	for concurrent.Sleep(ctx, readInterval) {
-		// The policy with the index r.id is the first one that has this canary.
 		increases := counters.Tries(ctx, r.service, r.id)
 		state := c.config.State()
 		p := state.Policy(r.service)
@@ -124,7 +126,8 @@ func (c *Controller) lead(ctx context.Context, r *run) {
 		if v := j.decide(); v.state != "" {
 			c.commit(ctx, r, v)
 		} else if p.Rollouts.Running().Cap > 0 && j.elapsed >= j.firstStep() {
-			c.commit(ctx, r, verdict{state: registry.RolloutRunning})
+			endOfFirstStep := verdict{state: registry.RolloutRunning}
+			c.commit(ctx, r, endOfFirstStep)
 		}
 	}
 }

@@ -328,7 +328,7 @@ func (m *model) checkTransition(t *rapid.T, event string, from registry.RolloutS
 	case event == "promote "+to.Version:
 		allowed = to.State == registry.RolloutPromoted
 	case event == "abort "+to.Version:
-		allowed = to.State == registry.RolloutRolledBack && m.hasHealthyBaselineBesides(to.Version)
+		allowed = to.State == registry.RolloutRolledBack && m.leavesNoCallsBehind(to.Version)
 	case event == "enable":
 		allowed = to.State == registry.RolloutSkipped
 	case from == "" && event == "instance", from == registry.RolloutRolledBack && event == "retry "+to.Version:
@@ -349,8 +349,9 @@ func (m *model) checkTransition(t *rapid.T, event string, from registry.RolloutS
 	}
 }
 
-func (m *model) hasHealthyBaselineBesides(version string) bool {
-	return m.hasBaselineInstance(version, func(i modelInstance) bool { return i.healthy })
+func (m *model) leavesNoCallsBehind(version string) bool {
+	isServing := m.instances[version+".1"].healthy || m.instances[version+".2"].healthy
+	return !isServing || m.hasBaselineInstance(version, func(i modelInstance) bool { return i.healthy })
 }
 
 func (m *model) hasRegisteredBaseline(version string) bool {

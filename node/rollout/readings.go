@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/catalog"
 )
 
@@ -95,7 +96,7 @@ func newCrashDetector() crashDetector {
 }
 
 func (d *crashDetector) observe(c operation.Change) {
-	if c.Old == nil {
+	if c.Old == nil || sitecopy.Site(c.Old.ID) != "" {
 		return
 	}
 	if d.isCrash(c) {

@@ -133,7 +133,16 @@ func TestTransitions(t *testing.T) {
 			c.register("3")
 			c.must(c.change(api.RolloutAbort, "1"))
 			c.wantError(c.change(api.RolloutAbort, "2"), fault.ErrConflict, "no other accepted version")
-			c.want("1:rolled_back/aborted 2:promoted/manual 3:running/5%")
+			c.wantError(c.change(api.RolloutRetry, "1"), fault.ErrConflict, "supersede the rollout of payments 3")
+			c.want("1:rolled_back/aborted 2:promoted/manual 3:running/50%")
+		},
+		"a rollout without any instance can be aborted": func(c *cluster) {
+			c.register("2")
+			for _, id := range []string{"2", "1.a", "1.b", "1.c"} {
+				c.deregister(id)
+			}
+			c.must(c.change(api.RolloutAbort, "2"))
+			c.want(first + "2:rolled_back/aborted")
 		},
 		"a retry waits for a healthy instance": func(c *cluster) {
 			c.register("2")

@@ -34,7 +34,7 @@ type judge struct {
 	comparison comparison
 
 	canaryCrashes, baselineCrashes uint64
-	canaryUnhealthyFor             time.Duration // while the baseline was healthy
+	canaryUnhealthyFor             time.Duration // while the baseline worked
 
 	last reading
 
@@ -67,12 +67,12 @@ func (j *judge) add(r reading) {
 		r.latencies = latencies{}
 	}
 	j.total = j.total.plus(r.tries)
-	j.latencies.add(&r.latencies)
 
-	// While the baseline is unhealthy, the canary bears a shared outage alone. Reports arrive up to one
-	// reading late.
+	// While the baseline is unhealthy, the canary bears the whole load and any shared outage alone.
+	// Reports arrive up to one reading late.
 	baselineWasAway := j.last.canaryHealthy && !j.last.baselineHealthy
 	if r.baselineHealthy && !baselineWasAway {
+		j.latencies.add(&r.latencies)
 		j.comparison.add(&r)
 	} else {
 		j.comparison.pause()
@@ -86,7 +86,7 @@ func (j *judge) add(r reading) {
 	}
 	if r.canaryHealthy {
 		j.canaryUnhealthyFor = 0
-	} else if r.baselineHealthy {
+	} else if r.baselineHealthy && !r.tries.baseline.failsMost() {
 		j.canaryUnhealthyFor += readInterval
 	}
 
@@ -115,12 +115,12 @@ func (j *judge) decide() verdict {
 
 func (j *judge) earlyVerdict() verdict {
 	switch {
+	case j.canaryUnhealthyFor >= registry.RolloutGracePeriod:
+		return j.rollBack(registry.VerdictUnhealthy)
 	case j.baselineIsDown():
 		return j.verdictWithoutBaseline()
 	case j.canaryCrashes >= maxCrashes && j.crashesMore():
 		return j.rollBack(registry.VerdictCrashes)
-	case j.canaryUnhealthyFor >= registry.RolloutGracePeriod:
-		return j.rollBack(registry.VerdictUnhealthy)
 	}
 	if code, compared := j.comparison.failure(); code != "" {
 		return j.verdict(registry.RolloutRolledBack, code, compared, &j.latencies)
@@ -147,9 +147,9 @@ func (j *judge) verdictWithoutBaseline() verdict {
 	case !j.last.baselineHealthy && canary.failsMost():
 		return j.verdict(registry.RolloutRolledBack, registry.VerdictMostFailed, sides{canary: canary}, &j.latencies)
 	case !j.last.baselineHealthy:
-		return j.accept(registry.RolloutSkipped, registry.VerdictBaselineUnhealthy)
+		return j.skip(registry.VerdictBaselineUnhealthy)
 	case baselineStillFails && !canary.failsMost() && canary.successful >= minSuccesses:
-		return j.accept(registry.RolloutSkipped, registry.VerdictBaselineFailing)
+		return j.skip(registry.VerdictBaselineFailing)
 	}
 	return verdict{}
 }
@@ -170,9 +170,9 @@ func (j *judge) finalVerdict() verdict {
 	case j.crashesMore():
 		return j.rollBack(registry.VerdictCrashes)
 	case j.total.canary.successful == 0 || j.total.baseline.count == 0:
-		return j.accept(registry.RolloutSkipped, registry.VerdictNoTraffic)
+		return j.skip(registry.VerdictNoTraffic)
 	}
-	return j.accept(registry.RolloutPromoted, registry.VerdictPassed)
+	return j.verdict(registry.RolloutPromoted, registry.VerdictPassed, j.total, &j.latencies)
 }
 
 func (j *judge) crashesMore() bool { return j.canaryCrashes > crashFactor*j.baselineCrashes }
@@ -181,8 +181,8 @@ func (j *judge) rollBack(code registry.RolloutReasonCode) verdict {
 	return j.verdict(registry.RolloutRolledBack, code, j.total, &j.latencies)
 }
 
-func (j *judge) accept(state registry.RolloutState, code registry.RolloutReasonCode) verdict {
-	return j.verdict(state, code, j.total, &j.latencies)
+func (j *judge) skip(code registry.RolloutReasonCode) verdict {
+	return j.verdict(registry.RolloutSkipped, code, j.total, &j.latencies)
 }
 
 func (j *judge) verdict(state registry.RolloutState, code registry.RolloutReasonCode, s sides, l *latencies) verdict {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -221,6 +222,16 @@ func TestVerdicts(t *testing.T) {
 			tries:  both, phases: []phase{{41, 66, reports{failed("new", 180)}}},
 			state: promoted, code: passed, seconds: 145,
 		},
+		"the baseline is unhealthy for 25 s, and the canary is slow under the whole load": {
+			events: []event{health(41, "old", down), health(66, "old", up)},
+			tries:  both, phases: []phase{{41, 66, reports{tried("new", api.ResultSuccess, 9000, 50)}}},
+			state: promoted, code: passed, seconds: 145,
+		},
+		"a new leader does not count the failures during an outage of the baseline": {
+			events: []event{health(41, "old", down), health(66, "old", up), at(70, (*cluster).elect)},
+			tries:  reports{succeeded("new", 2), succeeded("old", 2)}, phases: []phase{{41, 66, reports{failed("new", 9)}}},
+			state: promoted, code: passed, seconds: 190,
+		},
 		"the baseline has two short faults": {
 			tries: both, state: promoted, code: passed, seconds: 120,
 			phases: []phase{{10, 35, reports{good, failed("old", 180)}}, {40, 65, reports{good, failed("old", 180)}}},
@@ -236,6 +247,24 @@ func TestVerdicts(t *testing.T) {
 
 		"unhealthy": {
 			tries: both, events: []event{health(11, "new", down)}, state: back, code: registry.VerdictUnhealthy, seconds: 40,
+		},
+		"unhealthy, after the last call to the baseline has failed": {
+			phases: []phase{{0, 5, reports{failed("old", 1)}}}, events: []event{health(11, "new", down)},
+			state: back, code: registry.VerdictUnhealthy, seconds: 40,
+		},
+		"only its health check notices a shared outage": {
+			tries: both, phases: []phase{{11, 61, reports{failed("old", 180)}}},
+			events: []event{health(11, "new", down), health(71, "new", up), at(80, crashAndReturn("old"))},
+			state:  promoted, code: passed, seconds: 180,
+		},
+		"a copy from another site crashes": {
+			tries: both, state: promoted, code: passed, seconds: 120,
+			events: []event{at(9, func(c *cluster) {
+				i := instanceOf("new")
+				i.ID = "cluster:west:new-5f0c1a2b"
+				c.must(send(c, apiclient.Register(i)))
+				c.crash(i.ID)
+			})},
 		},
 		"keeps crashing": {
 			tries: both, events: []event{every(9, crashAndReturn("new"))},

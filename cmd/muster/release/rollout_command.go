@@ -36,9 +36,9 @@ func rolloutEnable(p *cli.Program) *cobra.Command {
 		Long: `Enable automatic rollouts, or change their duration. The versions that are running now are accepted, and form
 the baseline. The version of an instance is its metadata 'version'.
 
-From then on, the first healthy instance of a new version starts a rollout. The version gets 5% of the calls for the
-first quarter of the duration, and then its fair share. It is rolled back if it fails more than the baseline, takes
-twice as long, or crashes. Muster does not start or stop instances.
+From then on, the first healthy instance of a new version starts a rollout. The version gets at most 5% of the calls
+for the first quarter of the duration, and then its fair share. It is rolled back if it fails more than the baseline,
+takes twice as long, or crashes. Muster does not start or stop instances.
 
 The command sets auto_rollout in the policy. It is refused while the service has a manual split.`,
 		Example:           "  muster rollout enable payments",
