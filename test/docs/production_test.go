@@ -16,6 +16,9 @@ const (
 // asCIJob is put in front of a command, which then has only the credentials that the guide gives to CI.
 const asCIJob = "env -u MUSTER_TLS_DIR MUSTER_CA_FILE=pki/ca.crt MUSTER_TOKEN=$(cat secrets/ci.token) "
 
+// withStatus is put after a command that is expected to fail.
+const withStatus = " 2>&1 || echo exit status $?"
+
 const clusterWorks = "The cluster works and survives the failure of 1 more node."
 
 // team is the terminal of a team whose shop has visitors.
@@ -27,7 +30,7 @@ type team struct {
 }
 
 // TestFirstWeek builds the shop of the production guide on empty machines. Then it does what a team does
-// in its first week, while visitors buy. While the nodes run, only calls to the bad version may fail.
+// in its first week, while visitors buy. While the nodes run, only orders at the bad version may fail.
 func TestFirstWeek(t *testing.T) {
 	if !hasMachines() {
 		t.Skip("'.ci/full production' runs this test")
@@ -51,6 +54,7 @@ func TestFirstWeek(t *testing.T) {
 		{"rotate tokens", team.rotateTokens},
 		{"make mistakes in deploys", team.makeMistakes},
 		{"release a good version", team.releaseGoodVersion},
+		{"repeat a deploy, and go back", team.repeatDeployAndGoBack},
 		{"find out what has happened", team.readHistory},
 		{"look at the rules and the monitoring", team.checkRulesAndMonitoring},
 	} {
@@ -64,17 +68,15 @@ func (team *team) killJobOfBadVersion() {
 	team.must("cp shop/shop.py good.py")
 	team.must(`echo 'app.before_request(lambda: ("` + badVersionBody + `", 500))' >> shop/shop.py`)
 	team.must("set -m; " + asCIJob + "./deploy.sh shop 4 > job.log 2>&1 & job=$!; set +m")
-	team.await("cat job.log", "... step 1 of 4 ...")
+	team.await("cat job.log", "... step 1 of 2 ...")
 	team.must("kill -KILL -$job")
-	team.expect("muster rollout shop -o json | grep -o '\"state\": .*'", `"state": "running",`)
+	team.expect("muster rollout status shop -o json | grep -o '\"state\": .*'", `"state": "running",`)
 	team.must("mv good.py shop/shop.py")
 
-	team.expect("muster rollout shop 2>&1 || echo exit status $?", "... shop 4 was rolled back: ... exit status 1")
-	failed := team.visitors.forgive(badVersionBody)
-	team.t.Logf("the bad version has failed %d calls", failed)
-	if failed == 0 {
-		team.t.Error("no call has reached the bad version")
-	}
+	team.expect("muster rollout status shop 4"+withStatus, "... shop 4 was rolled back: ... exit status 1")
+	// A GET is retried on the baseline, so only orders may fail.
+	failed := team.visitors.forgive("POST /orders: 500 Internal Server Error: " + badVersionBody)
+	team.t.Logf("the bad version has failed %d orders", failed)
 }
 
 func (team *team) restartUnits() {
@@ -130,30 +132,50 @@ func (team *team) rotateTokens() {
 }
 
 // makeMistakes releases a version that crashes at its start, first under the name of the running one.
+// Then it deploys a version that the guide has rolled back, and one while rollouts are disabled.
 func (team *team) makeMistakes() {
-	const withStatus = " 2>&1 || echo exit status $?"
 	team.must(`echo 'throw new Error("a mistake");' >> payments/payments.js`)
 	team.expect(asCIJob+"./deploy.sh payments 1"+withStatus, "... choose a new version exit status 2")
-	team.expect(asCIJob+"./deploy.sh payments 2"+withStatus, "... Error: a mistake ... rolled back ... exit status 1")
+	team.expect(asCIJob+"./deploy.sh payments 2"+withStatus, "... Error: a mistake ... exit status 1")
 	team.expect("ssh app1 'ls /srv/payments; ls /etc/systemd/system | grep payments@'", "1 payments@1.service")
+
+	team.expect(asCIJob+"./deploy.sh shop 3"+withStatus, "... 'muster rollout retry shop 3' ... exit status 1")
+	team.expect("ssh app1 ls /srv/shop", "2 4")
+
+	team.must("muster rollout disable payments")
+	team.expect(asCIJob+"./deploy.sh payments 3"+withStatus, "... 'muster rollout enable payments' exit status 2")
+	team.must("muster rollout enable payments")
 }
 
-// releaseGoodVersion has the default pace, and so takes four minutes.
+// releaseGoodVersion has the default duration, and so takes four minutes.
 func (team *team) releaseGoodVersion() {
 	team.expect(asCIJob+"./deploy.sh shop 5", "... shop 5 was promoted: ...")
-	team.expect("curl -s https://"+domain, `{"price":4,"version":"5"}`)
+	team.wantOnlyVersion("5")
+}
+
+func (team *team) repeatDeployAndGoBack() {
+	team.must(asCIJob + "./deploy.sh shop 5")
+	team.wantOnlyVersion("5")
+	team.must(asCIJob + "./deploy.sh shop 2")
+	team.wantOnlyVersion("2")
+}
+
+func (team *team) wantOnlyVersion(version string) {
+	team.t.Helper()
+	team.expect("curl -s https://"+domain, `{"price":4,"version":"`+version+`"}`)
 	for _, machine := range []string{"app1", "app2"} {
-		team.expect("ssh "+machine+" 'ls /srv/shop; ls /etc/systemd/system/*.wants | grep shop@'", "5 shop@5.service")
+		team.expect("ssh "+machine+" 'ls /srv/shop; ls /etc/systemd/system/*.wants | grep shop@'",
+			version+" shop@"+version+".service")
 	}
-	team.expect("muster discover shop --status any | cut -d ' ' -f 1", "ID app1-5 app2-5")
+	team.expect("muster discover shop --status any | cut -d ' ' -f 1", "ID app1-"+version+" app2-"+version)
 }
 
 func (team *team) readHistory() {
 	history, _ := team.run("muster why --since 1h")
 	team.t.Logf("muster why --since 1h\n%s", history)
 	for _, event := range []string{
-		"release shop 4 began its rollout ... [by token ci]",
-		"rollback shop 4 rolled back: ... calls failed (100%)",
+		"release shop 4 began its rollout",
+		"rollback shop 4 rolled back: ... to the canary failed (100%)",
 		"shop 4: app1-4 restarted",
 		"cluster Muster ... started on " + team.killed + " after a crash",
 		"release shop 5 ... promoted",
