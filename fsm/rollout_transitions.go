@@ -91,9 +91,10 @@ func (s rolloutService) isNew(version string) bool {
 func (s rolloutService) start(version string) {
 	versions := s.versions()
 	if canary := s.rollouts().Running(); canary != nil {
-		// If the canary has already replaced most of the baseline, rejecting it would overload the rest.
+		// If the canary already carries most of the load, rejecting it would overload the baseline.
 		state := registry.RolloutRolledBack
-		if versions[canary.Version].Healthy > versions.Baseline(s.rollouts()).Running {
+		isCapped := versions.CanaryShare(s.rollouts()) <= canary.Cap
+		if !isCapped && versions[canary.Version].Healthy > versions.Baseline(s.rollouts()).Running {
 			state = registry.RolloutSkipped
 		}
 		s.end(canary.Version, state, registry.RolloutReason{Code: registry.VerdictSuperseded, SupersededBy: version})

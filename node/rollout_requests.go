@@ -81,11 +81,16 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 	}
 
 	isHealthy := versions[record.Version].Healthy > 0
+	hasBaseline := versions.Baseline(p.Rollouts).Healthy > 0
 	switch {
+	case isRunning && !isHealthy && !hasBaseline:
+		r.Warning = "the rollout is paused, because neither the canary nor the baseline has a healthy instance"
 	case isRunning && !isHealthy:
 		r.Warning = "the rollout is paused, because the canary has no healthy instance"
-	case isRunning && versions.Baseline(p.Rollouts).Healthy == 0:
+	case isRunning && !hasBaseline:
 		r.Warning = "the rollout is paused, because the baseline has no healthy instance; the canary gets all calls"
+	case record.State.Accepted() && !isHealthy:
+		r.Warning = record.Version + " has no healthy instance"
 	case record.State == registry.RolloutRolledBack && isHealthy && !hasAlternative(p.Rollouts, versions):
 		r.Warning = record.Version + " still gets calls, because no accepted version is healthy"
 	}

@@ -61,8 +61,8 @@ const (
 	VerdictAborted      RolloutReasonCode = "aborted"       // the history says by whom
 )
 
-// VerdictSuperseded means that another new version has started. The canary is then skipped if it has
-// more healthy instances than the baseline has registered ones, and otherwise rolled back.
+// VerdictSuperseded means that another new version has started. The canary is then rolled back. But it
+// is skipped if its share is not capped, and it has more healthy instances than the baseline has registered.
 const VerdictSuperseded RolloutReasonCode = "superseded"
 
 // RolloutReasonCodes returns all codes, in a new list.

@@ -32,7 +32,8 @@ func (c *Counter) StartStallTimer(service string, try Try) *StallTimer {
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		if !t.stopped {
-			t.stopped, t.stalled = true, true
+			t.stopped = true
+			t.stalled = true
 			c.addStalled(service, key)
 		}
 	})

@@ -119,10 +119,10 @@ func (d *crashDetector) isCrash(c operation.Change) bool {
 		return turnedUnhealthy || restarted
 	}
 
-	if deregister, ok := c.Op.(operation.Deregister); ok && deregister.Exit != nil {
-		return true
+	if deregister, ok := c.Op.(operation.Deregister); ok && (deregister.Exit != nil || deregister.RegistrationID != "") {
+		return deregister.Exit != nil // A process that deregisters its own instance reports a crash.
 	}
-	// Not every registrar knows why an instance has stopped. One stop is scaling down or a restart.
+	// Other registrars do not know why an instance has stopped. One stop is scaling down or a restart.
 	version, stoppedBefore := d.deregistered[c.Old.ID]
 	return stoppedBefore && version == c.Old.Version()
 }

@@ -122,10 +122,19 @@ func TestTransitions(t *testing.T) {
 			c.want(first + "2:rolled_back/aborted 3:skipped/no_baseline")
 		},
 		"another version supersedes the canary": func(c *cluster) {
-			c.register("2.a", "2.b", "2.c", "3.a", "3.b", "3.c")
+			c.register("2.a", "2.b", "2.c", "2.d", "3.a", "3.b", "3.c")
 			c.deregister("1.a")
 			c.register("4")
-			c.want(first + "2:rolled_back/superseded 3:skipped/superseded 4:running/5%")
+			c.deregister("1.b")
+			c.register("5")
+			c.want(first + "2:rolled_back/superseded 3:skipped/superseded 4:rolled_back/superseded 5:running/5%")
+		},
+		"a superseded canary that has all calls stays, even in its first step": func(c *cluster) {
+			for _, id := range []string{"1.a", "1.b", "1.c"} {
+				c.setHealth(id, registry.Unhealthy)
+			}
+			c.register("2.a", "2.b", "2.c", "2.d", "3")
+			c.want(first + "2:skipped/superseded 3:running/5%")
 		},
 		"an old version can be aborted during a rollout, but not the last one": func(c *cluster) {
 			c.register("2")

@@ -141,17 +141,23 @@ func (j *judge) verdictWithoutBaseline() verdict {
 	if j.total.canary.failsMost() {
 		canary = j.total.canary
 	}
-	// Without a recent try, the baseline may have recovered behind its open circuit breakers.
-	baselineStillFails := j.last.tries.baseline.failsMost()
-	switch {
-	case !j.last.baselineHealthy && canary.failsMost():
-		return j.verdict(registry.RolloutRolledBack, registry.VerdictMostFailed, sides{canary: canary}, &j.latencies)
-	case !j.last.baselineHealthy:
-		return j.skip(registry.VerdictBaselineUnhealthy)
-	case baselineStillFails && !canary.failsMost() && canary.successful >= minSuccesses:
-		return j.skip(registry.VerdictBaselineFailing)
+	if j.last.baselineHealthy {
+		// Without a recent try, the baseline may have recovered behind its open circuit breakers.
+		stillFails := j.last.tries.baseline.failsMost()
+		if stillFails && !canary.failsMost() && canary.successful >= minSuccesses {
+			return j.skip(registry.VerdictBaselineFailing)
+		}
+		return verdict{}
 	}
-	return verdict{}
+
+	// A rejected version keeps the calls until the baseline returns, so a rollback does no harm here.
+	if code := j.comparison.finalFailure(); code != "" {
+		return j.verdict(registry.RolloutRolledBack, code, j.comparison.allWindows().sum(), &j.latencies)
+	}
+	if canary.failsMost() {
+		return j.verdict(registry.RolloutRolledBack, registry.VerdictMostFailed, sides{canary: canary}, &j.latencies)
+	}
+	return j.skip(registry.VerdictBaselineUnhealthy)
 }
 
 // finalVerdict makes the last comparison. It is made only once, so it needs less certainty than the

@@ -232,6 +232,10 @@ func TestVerdicts(t *testing.T) {
 			tries:  reports{succeeded("new", 2), succeeded("old", 2)}, phases: []phase{{41, 66, reports{failed("new", 9)}}},
 			state: promoted, code: passed, seconds: 190,
 		},
+		"the baseline leaves after the canary has failed more": {
+			events: []event{health(16, "old", down)}, tries: reports{good, failed("new", 60), old},
+			state: back, code: failures, seconds: 50,
+		},
 		"the baseline has two short faults": {
 			tries: both, state: promoted, code: passed, seconds: 120,
 			phases: []phase{{10, 35, reports{good, failed("old", 180)}}, {40, 65, reports{good, failed("old", 180)}}},
@@ -277,6 +281,17 @@ func TestVerdicts(t *testing.T) {
 		"restarts once": {
 			tries: both, events: []event{at(9, func(c *cluster) { c.deregister("new"); c.register("new") })},
 			state: promoted, code: passed, seconds: 120,
+		},
+		"keeps restarting under a registrar that does not know why": {
+			tries: both, events: []event{every(9, func(c *cluster) { c.deregister("new"); c.register("new") })},
+			state: back, code: registry.VerdictCrashes, seconds: 40,
+		},
+		"is restarted on request again and again": {
+			tries: both, state: promoted, code: passed, seconds: 120,
+			events: []event{every(9, func(c *cluster) {
+				c.must(send(c, apiclient.DeregisterOwn(service, "new", "process", nil, 0)))
+				c.register("new")
+			})},
 		},
 		"both keep crashing": {
 			tries: both, events: []event{every(9, crashAndReturn("new")), every(9, crashAndReturn("old"))},

@@ -160,7 +160,8 @@ func requireFollowsRollback(t *testing.T, used func() string) {
 	await(t, "before the rollback", first+" "+second, used)
 	for _, args := range [][]string{{"enable", "payments"}, {"abort", "payments", second}} {
 		args = append([]string{"rollout", "--addr", devAPI}, args...)
-		if output, err := exec.CommandContext(t.Context(), testcluster.Binary(t), args...).CombinedOutput(); err != nil {
+		output, err := exec.CommandContext(t.Context(), testcluster.Binary(t), args...).CombinedOutput()
+		if err != nil {
 			t.Fatalf("muster %s: %v: %s", args, err, output)
 		}
 	}

@@ -181,7 +181,8 @@ func (s *survey) readPolicies(ctx context.Context) (err error) {
 	if s.policies, err = get(ctx, s.client, apiclient.ListPolicies()); err != nil {
 		return err
 	}
-	s.healthy, s.running = map[string][]*registry.Instance{}, map[string]api.Rollout{}
+	s.healthy = map[string][]*registry.Instance{}
+	s.running = map[string]api.Rollout{}
 	for _, p := range s.policies.Policies {
 		if len(p.Rollouts) == 0 {
 			continue
