@@ -2045,17 +2045,18 @@ components:
       allOf:
         - $ref: '#/components/schemas/RolloutSummary'
         - type: object
-          required: [service, id, started_at]
+          required: [service, id, started_at, healthy]
           properties:
             service: {$ref: '#/components/schemas/Name'}
             id: {$ref: '#/components/schemas/Index', description: The index at which the rollout started.}
             started_at: {$ref: '#/components/schemas/Time'}
+            healthy: {type: integer, description: How many healthy instances the version has now.}
             progress: {$ref: '#/components/schemas/RolloutProgress', description: Absent after the verdict.}
             reason: {$ref: '#/components/schemas/RolloutReason', description: For the verdict. Absent before.}
             message: {type: string, description: 'The reason, for people. Its wording may change.'}
             warning:
               type: string
-              description: Why the rollout does not advance, or why a rejected version still gets calls. For people.
+              description: Why the rollout does not advance, or why calls do not go where its state suggests. For people.
     RolloutProgress:
       type: object
       description: '`elapsed` and the figures are what the present leader has seen. They are 0 if it does not respond.'

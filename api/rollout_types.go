@@ -42,6 +42,7 @@ type Rollout struct {
 
 	ID        uint64        `json:"id"` // the index at which the rollout started
 	StartedAt registry.Time `json:"started_at"`
+	Healthy   int           `json:"healthy"` // how many healthy instances the version has now
 
 	// Progress is nil after the verdict.
 	Progress *RolloutProgress `json:"progress,omitempty"`

@@ -126,7 +126,8 @@ func (r *scriptRun) changeRollout() {
 	canary := r.leader.State().Registry.Policy(service).KnownRollouts().Running()
 	switch choice := r.choose(5); {
 	case choice == 0:
-		policy := registry.Policy{Service: service, AutoRollout: new(registry.Duration(pick(r, time.Minute, time.Hour, 0)))}
+		duration := registry.Duration(pick(r, time.Minute, time.Hour, 0))
+		policy := registry.Policy{Service: service, AutoRollout: &duration}
 		r.propose(PolicyChange{Policy: policy}.Encode())
 	case choice == 1:
 		change := RolloutChange{Key: pick(r, "", "k1"), Service: service, Version: version}

@@ -21,7 +21,8 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 			fault.ErrConflict, next.Service)
 	case next.RolloutDuration() > 0:
 		return fmt.Errorf("%w: %s can't have both automatic rollouts and the split %s; stop the versions that "+
-			"must get no calls, and run 'muster split %[2]s --clear' first", fault.ErrConflict, next.Service, next.Split)
+			"must get no calls, and run 'muster split %[2]s --clear' first",
+			fault.ErrConflict, next.Service, next.Split)
 	}
 
 	var before registry.Split

@@ -69,6 +69,7 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 		RolloutSummary: summarizeRollout(p.Rollouts, record, versions),
 		ID:             record.ID,
 		StartedAt:      record.StartedAt,
+		Healthy:        versions[record.Version].Healthy,
 		Reason:         record.Reason,
 		Message:        story.RolloutReason(record.Reason),
 	}
@@ -80,7 +81,7 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 		}
 	}
 
-	isHealthy := versions[record.Version].Healthy > 0
+	isHealthy := r.Healthy > 0
 	hasBaseline := versions.Baseline(p.Rollouts).Healthy > 0
 	switch {
 	case isRunning && !isHealthy && !hasBaseline:

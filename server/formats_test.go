@@ -206,6 +206,7 @@ func withoutWording(value any) any {
 		}
 	case map[string]any:
 		delete(value, "message")
+		delete(value, "warning")
 		if id := value["CheckID"]; id == "serfHealth" || id == "_node_maintenance" {
 			delete(value, "Name")
 			delete(value, "Output")

@@ -127,12 +127,15 @@ func TestRolloutEnableAndDisable(t *testing.T) {
 
 	// Another duration does not accept the canary.
 	run(t, addr, "rollout enable payments --duration 1h").wantOutput("a duration of 1h\naccepted versions: 1\n")
+	run(t, addr, "rollout enable payments").wantOutput("a duration of 1h\n")
 	run(t, addr, "services").wantOutput("ROLLOUT", "2 at 5%")
 	run(t, addr, "rollout disable payments").wantHint(`version "2" was not accepted`)
 	wantNoWrite(t, addr, "", func() {
 		run(t, addr, "rollout disable payments").want(exitOK, "automatic rollouts are disabled for payments\n")
 	})
-	run(t, addr, "rollout enable payments").wantOutput("accepted versions: 1, 2\n")
+	enabled := run(t, addr, "rollout enable payments")
+	enabled.wantOutput("accepted versions: 1, 2\n")
+	enabled.wantHint("2 versions are running")
 }
 
 func TestRolloutActions(t *testing.T) {
@@ -209,6 +212,12 @@ func TestRolloutStatusWaitsForTheVersionToAppear(t *testing.T) {
 	t.Parallel()
 	addr := serveRollout(t)
 	run(t, addr, "rollout status payments 3 --timeout 500ms").wantError(exitTimeout, "version=3", "raise --timeout")
+
+	// A script must not go back to an accepted version that no longer starts.
+	run(t, addr, "deregister payments v1").wantSuccess()
+	run(t, addr, "rollout status payments 1 --timeout 500ms").wantError(exitTimeout, "version=1")
+	startVersion(t, addr, "1")
+	run(t, addr, "rollout status payments 1").wantOutput("payments 1 was accepted")
 
 	c := start(t, addr, "rollout status payments 3 --timeout 1m")
 	c.stderr.waitFor(t, "waiting for a healthy instance")

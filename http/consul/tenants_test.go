@@ -106,7 +106,8 @@ func (t *tenant) fill(r *rand.Rand, call string, other *tenant) string {
 func (t *tenant) startRollout() {
 	t.put("policies/"+t.service, `{"auto_rollout": "1h"}`)
 	for n := range 2 {
-		body := fmt.Sprintf(`{"address": "10.0.0.9", "port": 80, "metadata": {"version": "secret-%s-%d"}}`, t.service, n)
+		const format = `{"address": "10.0.0.9", "port": 80, "metadata": {"version": "secret-%s-%d"}}`
+		body := fmt.Sprintf(format, t.service, n)
 		t.want(201, "", "PUT", fmt.Sprintf("services/%s/instances/v%d", t.service, n), body)
 	}
 }

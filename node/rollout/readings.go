@@ -119,8 +119,9 @@ func (d *crashDetector) isCrash(c operation.Change) bool {
 		return turnedUnhealthy || restarted
 	}
 
-	if deregister, ok := c.Op.(operation.Deregister); ok && (deregister.Exit != nil || deregister.RegistrationID != "") {
-		return deregister.Exit != nil // A process that deregisters its own instance reports a crash.
+	deregister, _ := c.Op.(operation.Deregister)
+	if deregister.Exit != nil || deregister.RegistrationID != "" {
+		return deregister.Exit != nil // A process that deregisters its own instance says whether it has crashed.
 	}
 	// Other registrars do not know why an instance has stopped. One stop is scaling down or a restart.
 	version, stoppedBefore := d.deregistered[c.Old.ID]

@@ -68,7 +68,8 @@ type simulation struct {
 }
 
 func newSimulation(sc scenario, seed int) *simulation {
-	s := &simulation{scenario: sc, random: rand.New(rand.NewPCG(uint64(seed), uint64(10*sc.rate))), blip: episodes{-2, 2}}
+	s := &simulation{scenario: sc, random: rand.New(rand.NewPCG(uint64(seed), uint64(10*sc.rate)))}
+	s.blip = episodes{-2, 2}
 	s.readings = make([]reading, 2*registry.DefaultRolloutDuration/readInterval)
 	for n := range s.paused {
 		s.paused[n] = episodes{-0.5, 0.5}

@@ -57,7 +57,8 @@ func TestTransitions(t *testing.T) {
 		},
 		"the end of a host's maintenance starts a rollout": func(c *cluster) {
 			setMaintenance := func(enabled bool) {
-				_, err := c.leader.Propose(c.t.Context(), fsm.HostMaintenanceChange{Host: "127.0.0.2", Enabled: enabled})
+				change := fsm.HostMaintenanceChange{Host: "127.0.0.2", Enabled: enabled}
+				_, err := c.leader.Propose(c.t.Context(), change)
 				c.must(err)
 			}
 			setMaintenance(true)

@@ -138,15 +138,20 @@ func TestVerdicts(t *testing.T) {
 			state: promoted, code: passed, seconds: 120,
 		},
 		"overloaded, and behind open breakers": {
-			tries: both, phases: []phase{{30, 120, reports{succeeded("new", 2000), failed("new", 10), succeeded("old", 9000)}}},
-			state: back, code: failures, seconds: 70,
+			tries:  both,
+			phases: []phase{{30, 120, reports{succeeded("new", 2000), failed("new", 10), succeeded("old", 9000)}}},
+			state:  back, code: failures, seconds: 70,
 		},
 		"tries that do not count": {
 			tries: reports{good, old, pinned, retried, earlier}, state: promoted, code: passed, seconds: 120,
 		},
 
-		"slow":                    {tries: slow, state: back, code: registry.VerdictSlowMedian, seconds: 60, says: "median latency 10ms"},
-		"slow during the warm-up": {tries: both, phases: []phase{{0, 30, slow}}, state: promoted, code: passed, seconds: 120},
+		"slow": {
+			tries: slow, state: back, code: registry.VerdictSlowMedian, seconds: 60, says: "median latency 10ms",
+		},
+		"slow during the warm-up": {
+			tries: both, phases: []phase{{0, 30, slow}}, state: promoted, code: passed, seconds: 120,
+		},
 		"slow by less than 5 ms": {
 			tries: reports{tried("new", api.ResultSuccess, 180, 4), old}, state: promoted, code: passed, seconds: 120,
 		},
@@ -187,7 +192,8 @@ func TestVerdicts(t *testing.T) {
 			tries: reports{succeeded("old", 1)}, state: skipped, code: registry.VerdictNoTraffic, seconds: 120,
 		},
 		"both fail every call": {
-			tries: reports{failed("new", 50), failed("old", 50)}, state: back, code: registry.VerdictMostFailed, seconds: 120,
+			tries: reports{failed("new", 50), failed("old", 50)},
+			state: back, code: registry.VerdictMostFailed, seconds: 120,
 		},
 		"a shared outage": {
 			tries: both, phases: []phase{{40, 90, reports{failed("new", 180), failed("old", 180)}}},
@@ -207,7 +213,8 @@ func TestVerdicts(t *testing.T) {
 			state: promoted, code: passed, seconds: 120,
 		},
 		"the baseline gets 404": {
-			tries: reports{good, tried("old", api.ResultClientError, 900, 1), old}, state: promoted, code: passed, seconds: 120,
+			tries: reports{good, tried("old", api.ResultClientError, 900, 1), old},
+			state: promoted, code: passed, seconds: 120,
 		},
 		"the baseline is unhealthy": {
 			events: []event{health(0, "old", down)},
@@ -229,8 +236,9 @@ func TestVerdicts(t *testing.T) {
 		},
 		"a new leader does not count the failures during an outage of the baseline": {
 			events: []event{health(41, "old", down), health(66, "old", up), at(70, (*cluster).elect)},
-			tries:  reports{succeeded("new", 2), succeeded("old", 2)}, phases: []phase{{41, 66, reports{failed("new", 9)}}},
-			state: promoted, code: passed, seconds: 190,
+			tries:  reports{succeeded("new", 2), succeeded("old", 2)},
+			phases: []phase{{41, 66, reports{failed("new", 9)}}},
+			state:  promoted, code: passed, seconds: 190,
 		},
 		"the baseline leaves after the canary has failed more": {
 			events: []event{health(16, "old", down)}, tries: reports{good, failed("new", 60), old},
@@ -241,16 +249,21 @@ func TestVerdicts(t *testing.T) {
 			phases: []phase{{10, 35, reports{good, failed("old", 180)}}, {40, 65, reports{good, failed("old", 180)}}},
 		},
 		"both are unhealthy, and the canary returns first": {
-			events: []event{health(11, "old", down), health(11, "new", down), health(61, "new", up), health(71, "old", up)},
-			tries:  both, state: promoted, code: passed, seconds: 180,
+			events: []event{
+				health(11, "old", down), health(11, "new", down), health(61, "new", up), health(71, "old", up),
+			},
+			tries: both, state: promoted, code: passed, seconds: 180,
 		},
 		"both are unhealthy, and the baseline returns first": {
-			events: []event{health(11, "old", down), health(11, "new", down), health(61, "old", up), health(71, "new", up)},
-			tries:  both, state: promoted, code: passed, seconds: 180,
+			events: []event{
+				health(11, "old", down), health(11, "new", down), health(61, "old", up), health(71, "new", up),
+			},
+			tries: both, state: promoted, code: passed, seconds: 180,
 		},
 
 		"unhealthy": {
-			tries: both, events: []event{health(11, "new", down)}, state: back, code: registry.VerdictUnhealthy, seconds: 40,
+			tries: both, events: []event{health(11, "new", down)},
+			state: back, code: registry.VerdictUnhealthy, seconds: 40,
 		},
 		"unhealthy, after the last call to the baseline has failed": {
 			phases: []phase{{0, 5, reports{failed("old", 1)}}}, events: []event{health(11, "new", down)},

@@ -92,7 +92,9 @@ func sampleRecords() []Record {
 		&PolicyChange{Header: header, Deleted: true, Changes: changes},
 		&RolloutChange{
 			Header: header, Version: "v", Stage: StagePromoted,
-			Reason: registry.RolloutReason{Code: registry.VerdictPassed, Canary: figures, Baseline: figures, SupersededBy: "w"},
+			Reason: registry.RolloutReason{
+				Code: registry.VerdictPassed, Canary: figures, Baseline: figures, SupersededBy: "w",
+			},
 		},
 		&IncidentChange{Header: header, Incident: Incident{
 			Service: "s", Ended: true, Begin: 4, End: 5, Calls: 6, FailedCalls: 7, Incomplete: true, CallsStopped: true,

@@ -18,7 +18,9 @@ const (
 	pollTimeout  = 10 * time.Second
 )
 
-// awaitRollout waits until a version has a rollout, for at most the timeout of the flags.
+// awaitRollout waits until a version has a rollout, for at most the timeout of the flags. An accepted version
+// also needs a healthy instance. Otherwise a script that goes back to a version that no longer starts would
+// go on to replace every instance.
 func awaitRollout(ctx context.Context, p *cli.Program, service, version string) (api.Rollout, error) {
 	if err := registry.ValidateVersion(version); err != nil {
 		return api.Rollout{}, err
@@ -26,7 +28,8 @@ func awaitRollout(ctx context.Context, p *cli.Program, service, version string) 
 	deadline := time.Now().Add(p.Connection.Timeout)
 	for polls := 0; ; polls++ {
 		r, err := cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(service, version))
-		if !errors.Is(err, registry.ErrRolloutNotFound) {
+		isAbsent := r.State.Accepted() && r.Healthy == 0
+		if !isAbsent && !errors.Is(err, registry.ErrRolloutNotFound) {
 			return r, err
 		}
 		missing := fmt.Sprintf("healthy instance of %s with the metadata version=%s", service, version)
@@ -34,8 +37,8 @@ func awaitRollout(ctx context.Context, p *cli.Program, service, version string) 
 			fmt.Fprintln(p.Stderr, "waiting for a", missing)
 		}
 		if time.Now().After(deadline) {
-			return r, fmt.Errorf("no %s appeared within %s; see 'muster discover %s --status any', or raise --timeout",
-				missing, registry.Duration(p.Connection.Timeout), service)
+			const format = "no %s appeared within %s; see 'muster why %s', or raise --timeout if it starts slowly"
+			return r, fmt.Errorf(format, missing, registry.Duration(p.Connection.Timeout), service)
 		}
 		concurrent.Sleep(ctx, pollInterval) // After Ctrl-C, the next request fails.
 	}

@@ -19,11 +19,11 @@ func Rollout(p *cli.Program) *cobra.Command {
 	return cli.CommandGroup("rollout", "Compare each new version with the old ones, and roll it back if it is worse",
 		rolloutEnable(p), rolloutDisable(p), rolloutStatus(p),
 		rolloutAction(p, api.RolloutAbort, "Reject a version, also after its promotion",
-			"Reject a version, so that it gets calls only if no other version is healthy. The command is refused unless\n"+
-				"another accepted version has a healthy instance. It stops no instance."),
+			`Reject a version, so that it gets calls only if no other version is healthy. The command is refused if
+no other accepted version could take its calls. It stops no instance.`),
 		rolloutAction(p, api.RolloutPromote, "Accept a version at once, also after a rollback",
-			"Accept the canary or a rejected version without waiting for a comparison. Its instances then get their full\n"+
-				"share of the calls."),
+			`Accept the canary or a rejected version without waiting for a comparison. Its instances then get their
+full share of the calls.`),
 		rolloutAction(p, api.RolloutRetry, "Give a rejected version another rollout",
 			"Forget that a version was rejected. Its rollout starts again as soon as it has a healthy instance."))
 }
@@ -33,8 +33,8 @@ func rolloutEnable(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "enable SERVICE",
 		Short: "Start a rollout whenever a new version of a service becomes healthy",
-		Long: `Enable automatic rollouts, or change their duration. The versions that are running now are accepted, and form
-the baseline. The version of an instance is its metadata 'version'.
+		Long: `Enable automatic rollouts, or change their duration. The versions that are running now are accepted,
+and form the baseline. The version of an instance is its metadata 'version'.
 
 From then on, the first healthy instance of a new version starts a rollout. The version gets at most 5% of the calls
 for the first quarter of the duration, and then its fair share. It is rolled back if it fails more than the baseline,
@@ -49,11 +49,10 @@ The command sets auto_rollout in the policy. It is refused while the service has
 				return cli.Usagef("--duration must be positive; 'muster rollout disable' turns rollouts off")
 			}
 			return p.WithService(cmd.Context(), args[0], func(s cli.Service) error {
-				if len(s.Healthy) == 0 {
-					p.Hintf("warning: %s has no instances, so its first version gets no comparison", args[0])
-				} else if _, unversioned := s.Healthy[""]; unversioned {
-					p.Hintf("warning: instances without a version start no rollout; use --meta version=VERSION")
+				if current := s.Policy.RolloutDuration(); current > 0 && !cmd.Flags().Changed("duration") {
+					duration = current
 				}
+				hintBeforeEnabling(p, s)
 				return setAutoRollout(cmd.Context(), p, s.Policy, duration, showEnabled)
 			})
 		},
@@ -62,12 +61,25 @@ The command sets auto_rollout in the policy. It is refused while the service has
 	return cmd
 }
 
+func hintBeforeEnabling(p *cli.Program, s cli.Service) {
+	_, hasUnversioned := s.Healthy[""]
+	switch {
+	case len(s.Healthy) == 0:
+		p.Hintf("warning: %s has no instances, so its first version gets no comparison", s.Policy.Service)
+	case hasUnversioned:
+		p.Hintf("warning: instances without a version start no rollout; use --meta version=VERSION")
+	case len(s.Healthy) > 1 && s.Policy.RolloutDuration() == 0 && len(s.Policy.Split) == 0:
+		p.Hintf("warning: %d versions are running, and all of them are accepted without a comparison; "+
+			"reject a bad one with 'muster rollout abort %s VERSION'", len(s.Healthy), s.Policy.Service)
+	}
+}
+
 func rolloutDisable(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "disable SERVICE",
 		Short: "Turn automatic rollouts off",
-		Long: `Disable automatic rollouts. That ends a running rollout and forgets all verdicts, so every healthy instance gets
-calls again, even one of a rejected version.`,
+		Long: `Disable automatic rollouts. That ends a running rollout and forgets all verdicts, so every healthy
+instance gets calls again, even one of a rejected version.`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -129,12 +141,13 @@ func rolloutStatus(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status SERVICE [VERSION]",
 		Short: "Wait for the verdict on a version",
-		Long: `Show the progress of a version's rollout until its verdict. Without a version, follow the latest rollout. The
-command changes nothing, however it ends.
+		Long: `Show the progress of a version's rollout until its verdict. Without a version, follow the latest
+rollout. The command changes nothing, however it ends.
 
 The exit status is 0 if the version is accepted, and 1 if it is rejected. It is 8 if the version has had no healthy
-instance within --timeout, or if the command is interrupted. It is 3 if automatic rollouts are disabled. Once the
-rollout is running, --timeout no longer applies, and the command also waits through an outage of the cluster.
+instance within --timeout, even if it was accepted earlier, or if the command is interrupted. It is 3 if automatic
+rollouts are disabled. Once the rollout is running, --timeout no longer applies, and the command also waits through an
+outage of the cluster.
 
 With -o json and no version, the command prints the latest rollout at once, and the exit status is 0 in every state.`,
 		Example: `  muster rollout status payments 2.4 --timeout 5m
