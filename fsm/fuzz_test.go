@@ -42,7 +42,7 @@ func FuzzCommands(f *testing.F) {
 
 // seedScripts returns random scripts. A new field changes what they do. If they then miss a rule, choose another seed.
 func seedScripts() [][]byte {
-	random, scripts := rand.NewChaCha8([32]byte{3}), make([][]byte, 192)
+	random, scripts := rand.NewChaCha8([32]byte{4}), make([][]byte, 192)
 	for n := range scripts {
 		scripts[n] = make([]byte, 64+n)
 		_, _ = random.Read(scripts[n])
