@@ -90,19 +90,26 @@ func (j *judge) add(r reading) {
 		j.canaryUnhealthyFor += readInterval
 	}
 
+	j.followOutage(&r)
+	j.last = r
+}
+
+// followOutage updates what is known about an outage of the baseline.
+func (j *judge) followOutage(r *reading) {
+	hadNoTries := j.last.baselineHealthy && j.last.tries.baseline.count == 0
+	if !r.baselineHealthy && hadNoTries {
+		j.outage = outage{} // The baseline may have worked since its last failed try.
+	}
 	if r.tries.baseline.count > 0 || !r.baselineHealthy {
 		j.baselineFailing = r.baselineHealthy && r.tries.baseline.failsMost()
 	}
-	j.last = r
-	if j.baselineIsDown() && r.canaryHealthy {
+	if isDown := !r.baselineHealthy || j.baselineFailing; isDown && r.canaryHealthy {
 		j.outage.readings++
 		j.outage.canary = j.outage.canary.plus(r.tries.canary)
 	} else {
 		j.outage = outage{}
 	}
 }
-
-func (j *judge) baselineIsDown() bool { return !j.last.baselineHealthy || j.baselineFailing }
 
 // decide returns what follows from the readings so far.
 func (j *judge) decide() verdict {
@@ -117,7 +124,7 @@ func (j *judge) earlyVerdict() verdict {
 	switch {
 	case j.canaryUnhealthyFor >= registry.RolloutGracePeriod:
 		return j.rollBack(registry.VerdictUnhealthy)
-	case j.baselineIsDown():
+	case !j.last.baselineHealthy || j.baselineFailing:
 		return j.verdictWithoutBaseline()
 	case j.canaryCrashes >= maxCrashes && j.crashesMore():
 		return j.rollBack(registry.VerdictCrashes)

@@ -244,6 +244,11 @@ func TestVerdicts(t *testing.T) {
 			events: []event{health(16, "old", down)}, tries: reports{good, failed("new", 60), old},
 			state: back, code: failures, seconds: 50,
 		},
+		"a quiet baseline fails one call, and restarts a minute later": {
+			phases: []phase{{0, 5, reports{failed("old", 1)}}},
+			events: []event{health(61, "old", down), health(66, "old", up)},
+			state:  skipped, code: registry.VerdictNoTraffic, seconds: 125,
+		},
 		"the baseline has two short faults": {
 			tries: both, state: promoted, code: passed, seconds: 120,
 			phases: []phase{{10, 35, reports{good, failed("old", 180)}}, {40, 65, reports{good, failed("old", 180)}}},
