@@ -136,7 +136,7 @@ func TestDemoExportsEachServiceUnderItsName(t *testing.T) {
 		return nil
 	})
 	d.checkFailingInstance()
-	d.press("b", "step 1 of 3, 25%: waiting")
+	d.press("b", "step 1 of 2")
 	d.waitForStatus("payments-11", registry.Healthy)
 	d.press("q", "Stopped after")
 	if err := d.command.Wait(); err != nil {
