@@ -133,6 +133,11 @@ func (c *comparison) failure() (registry.RolloutReasonCode, sides) {
 	return "", sides{}
 }
 
+// seemsBroken reports whether the canary has failed far more than the baseline in its last readings.
+func (c *comparison) seemsBroken() bool {
+	return failureTest{counted: tries.errors, minExcess: brokenExcess}.failsMore(windows{c.whileBroken}, confirmingP)
+}
+
 // finalFailure is like [comparison.failure] for the last comparison.
 func (c *comparison) finalFailure() registry.RolloutReasonCode {
 	all := c.allWindows()

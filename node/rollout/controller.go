@@ -125,7 +125,7 @@ func (c *Controller) lead(ctx context.Context, r *run) {
 
 		if v := j.decide(); v.state != "" {
 			c.commit(ctx, r, v)
-		} else if p.Rollouts.Running().Cap > 0 && j.elapsed >= j.firstStep() {
+		} else if p.Rollouts.Running().Cap > 0 && j.endsFirstStep() {
 			endOfFirstStep := verdict{state: registry.RolloutRunning}
 			c.commit(ctx, r, endOfFirstStep)
 		}

@@ -154,7 +154,7 @@ func (s *simulation) run() verdict {
 		if v := j.decide(); v.state != "" {
 			return v
 		}
-		if j.elapsed >= j.firstStep() {
+		if j.endsFirstStep() {
 			canary.Cap = 0
 		}
 	}

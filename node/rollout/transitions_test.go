@@ -76,6 +76,16 @@ func TestTransitions(t *testing.T) {
 			c.deregister("1.b")
 			c.want(first + "2:running/50%")
 		},
+		"a canary that seems broken keeps its cap until it works again": func(c *cluster) {
+			c.register("2")
+			time.Sleep(12 * time.Second)
+			for _, tries := range []api.TryReport{failed("2", 3), succeeded("2", 3)} {
+				c.want(first + "2:running/5%")
+				c.report(tries, succeeded("1", 57))
+				time.Sleep(5 * time.Second)
+			}
+			c.want(first + "2:running/25%")
+		},
 		"an instance that changes its version in place is capped": func(c *cluster) {
 			i := instanceOf("2")
 			i.ID = "1.a"

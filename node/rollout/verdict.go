@@ -55,7 +55,7 @@ func (o outage) hasLasted() bool {
 	return time.Duration(o.readings-1)*readInterval >= registry.RolloutGracePeriod
 }
 
-// firstStep is the longest time for which the share of the canary is capped. It is also the warm-up,
+// firstStep is the usual time for which the share of the canary is capped. It is also the warm-up,
 // whose latency is not judged.
 func (j *judge) firstStep() time.Duration { return j.duration / 4 }
 
@@ -110,6 +110,10 @@ func (j *judge) followOutage(r *reading) {
 		j.outage = outage{}
 	}
 }
+
+// endsFirstStep reports whether the cap can be removed. A canary that seems broken keeps it, because with a
+// short duration or few calls, the rollback may need another reading.
+func (j *judge) endsFirstStep() bool { return j.elapsed >= j.firstStep() && !j.comparison.seemsBroken() }
 
 // decide returns what follows from the readings so far.
 func (j *judge) decide() verdict {
