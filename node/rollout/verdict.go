@@ -113,7 +113,9 @@ func (j *judge) followOutage(r *reading) {
 
 // endsFirstStep reports whether the cap can be removed. A canary that seems broken keeps it, because with a
 // short duration or few calls, the rollback may need another reading.
-func (j *judge) endsFirstStep() bool { return j.elapsed >= j.firstStep() && !j.comparison.seemsBroken() }
+func (j *judge) endsFirstStep() bool {
+	return j.elapsed >= j.firstStep() && !j.comparison.seemsBroken()
+}
 
 // decide returns what follows from the readings so far.
 func (j *judge) decide() verdict {
