@@ -137,7 +137,7 @@ func rolloutGauges(caller node.Caller, view node.View) (share, since gauge, _ er
 		labels := []*dto.LabelPair{
 			label("service", p.Service), label("state", string(r.State)), label("version", r.Version),
 		}
-		share.add(view.CanaryShare(p)/100, labels...)
+		share.add(view.CanaryShare(p.Service)/100, labels...)
 		since.add(float64(r.Since.Time().Unix()), labels...)
 	}
 	return share, since, nil

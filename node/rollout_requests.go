@@ -33,9 +33,7 @@ func (v View) Rollout(ctx context.Context, service, version string) (api.Rollout
 }
 
 // CanaryShare returns the share of the calls that the canary of a service gets in percent, or 0.
-func (v View) CanaryShare(p *registry.Policy) float64 {
-	return v.state.Versions(p.Service).CanaryShare(p.Rollouts)
-}
+func (v View) CanaryShare(service string) float64 { return v.state.Service(service).CanaryShare() }
 
 // ChangeRollout aborts, promotes or retries a version. The key, the drain and the errors work as in
 // [Node.Write].
@@ -66,7 +64,7 @@ func (n *Node) ChangeRollout(
 func describeRollout(p *registry.Policy, record *registry.Rollout, versions catalog.Versions) api.Rollout {
 	r := api.Rollout{
 		Service:        p.Service,
-		RolloutSummary: summarizeRollout(p.Rollouts, record, versions),
+		RolloutSummary: summarizeRollout(record, versions.CanaryShare(p.Rollouts)),
 		ID:             record.ID,
 		StartedAt:      record.StartedAt,
 		Healthy:        versions[record.Version].Healthy,
@@ -98,10 +96,10 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 	return r
 }
 
-func summarizeRollout(all registry.Rollouts, r *registry.Rollout, versions catalog.Versions) api.RolloutSummary {
+func summarizeRollout(r *registry.Rollout, canaryShare float64) api.RolloutSummary {
 	summary := api.RolloutSummary{Version: r.Version, State: r.State, Since: r.Since}
 	if r.State == registry.RolloutRunning {
-		summary.Share = versions.CanaryShare(all)
+		summary.Share = canaryShare
 	}
 	return summary
 }

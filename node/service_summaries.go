@@ -52,7 +52,7 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 		ServedFrom:  summarizeSites(instances),
 	}
 	if r := s.Policy().KnownRollouts().Latest(); r != nil {
-		summary.Rollout = new(summarizeRollout(s.Policy().Rollouts, r, s.Versions()))
+		summary.Rollout = new(summarizeRollout(r, s.CanaryShare()))
 	}
 	var consulDefault, ownDefault bool
 	for _, i := range instances {

@@ -50,13 +50,19 @@ func (v Versions) CanaryShare(rollouts registry.Rollouts) float64 {
 // Versions counts the instances of a service, which need not exist.
 func (s *State) Versions(service string) Versions {
 	if found := s.Service(service); found != nil {
-		return found.Versions()
+		return countVersions(found.Instances())
 	}
 	return nil
 }
 
-// Versions counts the instances of the service.
-func (s *Service) Versions() Versions { return countVersions(s.Instances()) }
+// CanaryShare is [Versions.CanaryShare] for the service, which can be nil. It reads the instances only
+// while a rollout is running.
+func (s *Service) CanaryShare() float64 {
+	if s == nil || s.policy.KnownRollouts().Running() == nil {
+		return 0
+	}
+	return countVersions(s.Instances()).CanaryShare(s.policy.Rollouts)
+}
 
 // Versions is like [State.Versions] for the current state of the transaction.
 func (t *Txn) Versions(service string) Versions { return countVersions(t.instances(service)) }
