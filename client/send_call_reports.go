@@ -84,7 +84,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 	}
 }
 
-// reportRollouts reports the calls to services with an active rollout. A large registry asks for
+// reportRollouts reports the calls to services with a running rollout. A large registry asks for
 // rare reports, and a bad version would keep its share for several of them.
 func (c *Client) reportRollouts(ctx context.Context) {
 	for _, reports := range traffic.Requests(c.counter.TakeRolloutReports(c.caller())) {

@@ -275,7 +275,7 @@ func (c *Counter) TakeReports(caller string) []api.CallReport {
 	return c.takeReports(caller, func(*serviceCounts) bool { return true })
 }
 
-// TakeRolloutReports is like [Counter.TakeReports] for the services with an active rollout.
+// TakeRolloutReports is like [Counter.TakeReports] for the services with a running rollout.
 // The same goroutine must call both.
 func (c *Counter) TakeRolloutReports(caller string) []api.CallReport {
 	return c.takeReports(caller, func(s *serviceCounts) bool {

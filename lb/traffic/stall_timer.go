@@ -21,7 +21,9 @@ type StallTimer struct {
 // StartStallTimer starts the timer for a try that begins now, and has no outcome yet. It returns nil
 // if no rollout would count the try. c can be nil.
 func (c *Counter) StartStallTimer(service string, try Try) *StallTimer {
-	if c == nil || try.Retry || try.Pinned || try.Policy.KnownRollouts().Running() == nil {
+	followsShares := !try.Retry && !try.Pinned
+	inRollout := try.Policy.KnownRollouts().Running() != nil
+	if c == nil || !followsShares || !inRollout {
 		return nil
 	}
 	key := tryKey{try.Instance.Version(), tryKind{

@@ -165,7 +165,7 @@ func TestReaderReturnsFirstTriesUnderTheSelectedPolicies(t *testing.T) {
 	})
 }
 
-// A new leader continues with the tries that the nodes have counted during a rollout.
+// A new leader discards its first reading, so no later one may have these tries.
 func TestReaderReturnsOldTriesOnce(t *testing.T) {
 	withReader(t, func(c *readerTest) {
 		reportCalls(c.remote, 1, 0, api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 7})

@@ -66,9 +66,11 @@ func (c *comparison) add(r *reading) {
 	c.open = c.open.plus(r.tries)
 	c.openLatencies.add(&r.latencies)
 	if min(c.open.canary.count, c.open.baseline.count) >= windowTries || c.open.canary.count >= canaryWindowTries {
-		c.slowInARow++
-		if c.lastLatencies = c.openLatencies; c.lastLatencies.slowness() == "" {
+		c.lastLatencies = c.openLatencies
+		if c.lastLatencies.slowness() == "" {
 			c.slowInARow = 0
+		} else {
+			c.slowInARow++
 		}
 		c.endWindow()
 	}

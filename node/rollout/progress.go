@@ -24,9 +24,13 @@ type progress struct {
 }
 
 func (j *judge) progress() progress {
-	p := progress{Elapsed: registry.Duration(j.elapsed), BaselineFailing: j.baselineFailing && j.outage.readings > 1}
-	p.Canary, p.Baseline = j.figures(j.total, &j.latencies)
-	return p
+	canary, baseline := j.figures(j.total, &j.latencies)
+	return progress{
+		Elapsed:         registry.Duration(j.elapsed),
+		Canary:          canary,
+		Baseline:        baseline,
+		BaselineFailing: j.baselineFailing && j.outage.readings > 1, // One reading may have only one try.
+	}
 }
 
 func (c *Controller) publish(r *run, p progress) {

@@ -103,7 +103,8 @@ func (j *judge) followOutage(r *reading) {
 	if r.tries.baseline.count > 0 || !r.baselineHealthy {
 		j.baselineFailing = r.baselineHealthy && r.tries.baseline.failsMost()
 	}
-	if isDown := !r.baselineHealthy || j.baselineFailing; isDown && r.canaryHealthy {
+	baselineIsDown := !r.baselineHealthy || j.baselineFailing
+	if baselineIsDown && r.canaryHealthy {
 		j.outage.readings++
 		j.outage.canary = j.outage.canary.plus(r.tries.canary)
 	} else {
