@@ -2045,12 +2045,13 @@ components:
       allOf:
         - $ref: '#/components/schemas/RolloutSummary'
         - type: object
-          required: [service, id, started_at, healthy]
+          required: [service, id, started_at, healthy, baseline_healthy]
           properties:
             service: {$ref: '#/components/schemas/Name'}
             id: {$ref: '#/components/schemas/Index', description: The index at which the rollout started.}
             started_at: {$ref: '#/components/schemas/Time'}
             healthy: {type: integer, description: How many healthy instances the version has now.}
+            baseline_healthy: {type: integer, description: How many healthy instances the accepted versions have together.}
             progress: {$ref: '#/components/schemas/RolloutProgress', description: Absent after the verdict.}
             reason: {$ref: '#/components/schemas/RolloutReason', description: For the verdict. Absent before.}
             message: {type: string, description: 'The reason, for people. Its wording may change.'}

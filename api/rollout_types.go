@@ -42,7 +42,11 @@ type Rollout struct {
 
 	ID        uint64        `json:"id"` // the index at which the rollout started
 	StartedAt registry.Time `json:"started_at"`
-	Healthy   int           `json:"healthy"` // how many healthy instances the version has now
+
+	// Healthy is how many healthy instances the version has now, and BaselineHealthy how many the accepted
+	// versions have together.
+	Healthy         int `json:"healthy"`
+	BaselineHealthy int `json:"baseline_healthy"`
 
 	// Progress is nil after the verdict.
 	Progress *RolloutProgress `json:"progress,omitempty"`

@@ -6,6 +6,7 @@ import (
 	"iter"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/client/apiclient"
@@ -50,8 +51,10 @@ type Status struct {
 
 // Registration is an instance that the client keeps registered. It is safe for concurrent use.
 type Registration struct {
-	owner *owner
-	mu    *sync.Mutex // that of [registrations]; guards the following fields
+	owner    *owner
+	wasReady atomic.Bool // see [Registration.AwaitReady]
+
+	mu *sync.Mutex // that of [registrations]; guards the following fields
 
 	closed bool // the application has called Close or Drain
 

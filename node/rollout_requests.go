@@ -63,13 +63,14 @@ func (n *Node) ChangeRollout(
 // describeRollout returns a record of a policy without what only the leader knows.
 func describeRollout(p *registry.Policy, record *registry.Rollout, versions catalog.Versions) api.Rollout {
 	r := api.Rollout{
-		Service:        p.Service,
-		RolloutSummary: summarizeRollout(record, versions.CanaryShare(p.Rollouts)),
-		ID:             record.ID,
-		StartedAt:      record.StartedAt,
-		Healthy:        versions[record.Version].Healthy,
-		Reason:         record.Reason,
-		Message:        story.RolloutReason(record.Reason),
+		Service:         p.Service,
+		RolloutSummary:  summarizeRollout(record, versions.CanaryShare(p.Rollouts)),
+		ID:              record.ID,
+		StartedAt:       record.StartedAt,
+		Healthy:         versions[record.Version].Healthy,
+		BaselineHealthy: versions.Baseline(p.Rollouts).Healthy,
+		Reason:          record.Reason,
+		Message:         story.RolloutReason(record.Reason),
 	}
 	isRunning := record.State == registry.RolloutRunning
 	if isRunning {
@@ -80,7 +81,7 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 	}
 
 	isHealthy := r.Healthy > 0
-	hasBaseline := versions.Baseline(p.Rollouts).Healthy > 0
+	hasBaseline := r.BaselineHealthy > 0
 	switch {
 	case isRunning && !isHealthy && !hasBaseline:
 		r.Warning = "the rollout is paused, because neither the canary nor the baseline has a healthy instance"

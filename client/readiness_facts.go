@@ -1,0 +1,74 @@
+package client
+
+import (
+	"context"
+	"errors"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/registry"
+)
+
+// readinessFacts is what the registry says about an instance that waits for its readiness.
+type readinessFacts struct {
+	instance    *registry.Instance // nil if the registry does not have it
+	isSkipped   bool               // callers skip the instance, because it lacks the identity that the rules demand
+	hasRollouts bool               // the instance has a version, and its service has automatic rollouts
+	rollout     *api.Rollout       // of the instance's version; nil while that is new
+}
+
+// read reads the instance first, and its rollout afterwards. Both reads are linearizable. The log entry that
+// makes the instance healthy also starts the rollout, so a follower that lags behind can't show the
+// one without the other.
+func (w *readinessWait) read(ctx context.Context, own *registry.Instance) (facts readinessFacts, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, readyReadTimeout)
+	defer cancel()
+
+	switch response, err := apiclient.Do(ctx, w.calls, apiclient.GetInstance(own.Service, own.ID)); {
+	case err == nil:
+		facts.instance = &response.Body
+	case !isNotFound(err):
+		return facts, err
+	}
+
+	if hasVersion(own) {
+		switch response, err := apiclient.Do(ctx, w.calls, apiclient.GetRollout(own.Service, own.Version())); {
+		case err == nil:
+			facts.hasRollouts = true
+			facts.rollout = &response.Body
+		case errors.Is(err, registry.ErrRolloutNotFound):
+			facts.hasRollouts = true
+		case !errors.Is(err, registry.ErrPolicyNotFound):
+			return facts, err
+		}
+	}
+
+	if !own.Identity {
+		response, err := apiclient.Do(ctx, w.calls, apiclient.GetPolicy(own.Service, apiclient.Query{}))
+		if err != nil && !errors.Is(err, registry.ErrPolicyNotFound) {
+			return facts, err
+		}
+		facts.isSkipped = response.Body.Access.Enforced()
+	}
+	return facts, nil
+}
+
+// problem returns why callers can't use the registration own, or nil. Maintenance and a share of 0 are
+// intended, so they are no problem.
+func (f readinessFacts) problem(own *registry.Instance) error {
+	switch {
+	case f.instance == nil:
+		return ErrForgotten
+	case f.instance.Supersedes(own.RegistrationID):
+		return registry.ErrSuperseded
+	case f.instance.Status == registry.Unknown:
+		return errNoCheckResult
+	case f.instance.Status != registry.Healthy:
+		withoutMaintenance := *f.instance // The maintenance would hide the problem.
+		withoutMaintenance.Maintenance = registry.Maintenance{}
+		return errors.New(withoutMaintenance.Problem())
+	case f.isSkipped:
+		return errSkippedByCallers
+	}
+	return nil
+}
