@@ -36,8 +36,15 @@ func TestServerAndRunNotifySystemd(t *testing.T) {
 		t.Helper()
 		_ = socket.SetReadDeadline(time.Now().Add(20 * time.Second))
 		message := make([]byte, 4096)
-		if n, _, err := socket.ReadFrom(message); err != nil || string(message[:n]) != want {
-			t.Fatalf("got %q, %v, want %q", message[:max(n, 0)], err, want)
+		for {
+			n, _, err := socket.ReadFrom(message)
+			got := string(message[:max(n, 0)])
+			if got == want {
+				return
+			}
+			if !strings.HasPrefix(got, "STATUS=not ready: ") {
+				t.Fatalf("got %q, %v, want %q", got, err, want)
+			}
 		}
 	}
 
@@ -53,7 +60,7 @@ func TestServerAndRunNotifySystemd(t *testing.T) {
 		script, exit := exitOnRequest(t)
 		command = startCLI(t, program{environ: environ},
 			"run web --id w --port 1 --watch-port=false --addr "+addr+" -- sh -c", script)
-		wantMessage("READY=1")
+		wantMessage("READY=1\nSTATUS=ready")
 		if n == 0 && findInstance(t, up, "web", "w") == nil {
 			t.Error("the start is complete before the registration")
 		}

@@ -2,12 +2,9 @@ package process
 
 import (
 	"context"
-	"errors"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
@@ -47,28 +44,4 @@ func TestInstanceThatCallersSkipIsNotReady(t *testing.T) {
 	}
 	f.server.SetPolicy(registry.Policy{Service: "web", Access: &registry.Access{}})
 	f.awaitReady()
-}
-
-func TestOnlyALastingOutageCompletesTheStart(t *testing.T) {
-	down := errors.New("no leader")
-	for name, c := range map[string]struct {
-		results []error // 3 s apart
-		ready   bool
-	}{
-		"outage":        {[]error{down, down, down}, true},
-		"two elections": {[]error{down, down, nil, down, down}, false},
-		"wrong token":   {[]error{api.ErrUnauthorized, api.ErrUnauthorized, api.ErrUnauthorized}, false},
-	} {
-		synctest.Test(t, func(t *testing.T) {
-			ready := false
-			r := readiness{notify: func() { ready = true }}
-			for _, err := range c.results {
-				r.notifyIfOutage(t.Context(), err)
-				time.Sleep(3 * time.Second)
-			}
-			if ready != c.ready {
-				t.Errorf("%s: ready is %t", name, ready)
-			}
-		})
-	}
 }

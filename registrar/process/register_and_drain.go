@@ -50,9 +50,9 @@ type Config struct {
 	// Observe follows each registration, and must block until the context ends.
 	Observe func(context.Context, *client.Registration)
 
-	// OnReady is called once: when the instance is registered and healthy, or when the application
-	// listens and the registry is down.
-	OnReady func()
+	// Supervisor is told when the start is complete: when the registration is ready, as in
+	// [client.Registration.AwaitReady], or when the application listens and the registry is down.
+	Supervisor *Supervisor
 
 	// OnRetry gets the reason why the instance is not registered yet.
 	OnRetry func(error)
@@ -92,14 +92,16 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	return childErr
 }
 
-// RunUnregistered is like [Run], but registers nothing. It calls onStarted when the child runs.
-func RunUnregistered(ctx context.Context, command *exec.Cmd, onStarted func()) error {
+// RunUnregistered is like [Run], but registers nothing. It calls onStarted when the child runs, and then
+// completes the start.
+func RunUnregistered(ctx context.Context, command *exec.Cmd, supervisor *Supervisor, onStarted func()) error {
 	child, err := startChild(ctx, command)
 	if err != nil {
 		return err
 	}
 	onStarted()
-	return child.wait(context.WithoutCancel(ctx), func(context.Context) {})
+	supervisor.started()
+	return child.wait(context.WithoutCancel(ctx), func(context.Context) { supervisor.stopping() })
 }
 
 // KeepRegistered is like [Run] for an application that something else has started.
@@ -122,14 +124,13 @@ type keeper struct {
 	stop     func() // ends the goroutine, and waits for it
 
 	// The goroutine owns the following fields and Instance, until stop has returned.
-	readiness    readiness
+	outage       apiclient.OutageDetector
 	predecessor  *predecessor         // nil unless the instance was taken from an application that still listened
 	registration *client.Registration // nil until the instance may be registered
 	hasMoved     bool                 // an earlier registration has ended because the address changed
 }
 
 func (k *keeper) start(ctx context.Context) {
-	k.readiness.notify = sync.OnceFunc(k.OnReady)
 	k.stop = concurrent.Start(ctx, k.run)
 }
 
@@ -187,17 +188,17 @@ func (k *keeper) register(ctx context.Context) {
 	defer watching.Wait()
 	watching.Go(func() { k.Observe(ctx, r) })
 	if k.WatchPort {
-		watching.Go(func() { reportPort(ctx, r, &k.Instance) })
+		watching.Go(func() { k.reportPort(ctx, r) })
 	}
-	k.awaitHealthy(ctx)
+	k.awaitReady(ctx)
 }
 
 // awaitAddress returns false if ctx ends before the address of the instance is known.
 func (k *keeper) awaitAddress(ctx context.Context) bool {
-	return retry{interval: time.Second, report: k.OnRetry}.do(ctx, func() error {
+	return k.retry(ctx, retryTimes{interval: time.Second}, func() error {
 		err := k.SetAddress(ctx, &k.Instance)
 		if err != nil && k.listensAtAnyAddress(ctx) {
-			k.readiness.notifyIfOutage(ctx, err)
+			k.completeStartIfOutage(ctx, err)
 		}
 		return err
 	})
@@ -206,6 +207,7 @@ func (k *keeper) awaitAddress(ctx context.Context) bool {
 // drain takes the application out of discovery, and waits until its callers know that. The end of
 // ctx only shortens the shutdown delay.
 func (k *keeper) drain(ctx context.Context) {
+	k.Supervisor.stopping()
 	k.stop()
 	if k.registration == nil {
 		return
@@ -221,6 +223,7 @@ func (k *keeper) drain(ctx context.Context) {
 
 // close ends the registration, unless a drain has done that. exit is nil after a requested stop.
 func (k *keeper) close(ctx context.Context, exit *registry.Exit) {
+	k.Supervisor.stopping()
 	k.stop()
 	if k.registration != nil {
 		k.giveBack(ctx)
@@ -267,21 +270,22 @@ func (k *keeper) reportFailedStart(ctx context.Context, exit *registry.Exit) {
 // slowStart is how long the application may need for a step of its start before the user is told.
 const slowStart = 10 * time.Second
 
-// retry repeats a step of the start.
-type retry struct {
+// retryTimes has the times of [keeper.retry].
+type retryTimes struct {
 	interval time.Duration // in the first minute; after that it is a second
 	quiet    time.Duration // errors are expected for this long
-	report   func(error)   // gets the first error after the quiet time
 }
 
-// do calls step until it succeeds. It returns false if ctx ends first.
-func (r retry) do(ctx context.Context, step func() error) bool {
+// retry calls a step before the registration until it succeeds. OnRetry gets the first error after the quiet
+// time. It returns false if ctx ends first.
+func (k *keeper) retry(ctx context.Context, r retryTimes, step func() error) bool {
 	start := time.Now()
 	reported := false
 	for err := step(); err != nil; err = step() {
+		k.Supervisor.waiting(err)
 		reportIsDue := !reported && time.Since(start) >= r.quiet
 		if reportIsDue && ctx.Err() == nil {
-			r.report(err)
+			k.OnRetry(err)
 			reported = true
 		}
 		if time.Since(start) > time.Minute {

@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/clienttest"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -52,11 +53,17 @@ func newFixture(t *testing.T) *fixture {
 		CheckAccess: func() error { return nil },
 		SetAddress:  func(context.Context, *registry.Instance) error { return nil },
 		Observe:     func(ctx context.Context, _ *client.Registration) { <-ctx.Done() },
-		OnReady:     func() { close(f.ready) },
+		Supervisor:  &Supervisor{Notify: f.notify, Log: func(string) {}},
 		OnRetry:     func(error) {},
 		OnError:     func(err error) { t.Errorf("got %v, want no error", err) },
 	}
 	return f
+}
+
+func (f *fixture) notify(message string) {
+	if message == systemd.Ready {
+		close(f.ready)
+	}
 }
 
 func (f *fixture) awaitReady() {

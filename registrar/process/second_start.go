@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/apiclient"
@@ -22,6 +23,12 @@ import (
 //     SO_REUSEPORT, both listen at the same port.
 //  2. If the earlier application outlives the later one, it gets the instance back.
 
+const (
+	// readInterval is how often the instance is read while its takeover has to wait.
+	readInterval = 250 * time.Millisecond
+	readTimeout  = 3 * time.Second
+)
+
 // predecessor is an application on this machine from which the instance was taken over.
 type predecessor struct {
 	document registry.Instance
@@ -31,7 +38,7 @@ type predecessor struct {
 // awaitTakeover waits until rule 1 allows the registration, and returns the option for it.
 // It returns false if ctx ends first.
 func (k *keeper) awaitTakeover(ctx context.Context) (option client.RegisterOption, ok bool) {
-	ok = retry{interval: readInterval, report: k.OnRetry}.do(ctx, func() (err error) {
+	ok = k.retry(ctx, retryTimes{interval: readInterval}, func() (err error) {
 		option, err = k.decideTakeover(ctx)
 		return err
 	})
@@ -44,7 +51,7 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 	own, _ := sockets.SplitOwn(sockets.ListeningAt(k.Instance.Port))
 	holdsPort := len(own) > 0
 	stored, err := k.readInstance(ctx)
-	k.readiness.notifyIfOutage(ctx, err)
+	k.completeStartIfOutage(ctx, err)
 	switch {
 	case stored == nil && holdsPort: // also after an error: the holder of the port need not wait for a read
 		return client.InBackground(), nil
@@ -73,6 +80,21 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 		k.predecessor = &predecessor{document: *stored, sockets: others}
 	}
 	return client.InBackground(), nil
+}
+
+// readInstance returns what the registry has under the ID of the instance, or nil if it has nothing.
+func (k *keeper) readInstance(ctx context.Context) (*registry.Instance, error) {
+	ctx, cancel := context.WithTimeout(ctx, readTimeout)
+	defer cancel()
+	own := k.Instance.Normalize()
+	response, err := apiclient.Do(ctx, k.API, apiclient.GetInstance(own.Service, own.ID))
+	switch {
+	case errors.Is(err, registry.ErrServiceNotFound), errors.Is(err, registry.ErrInstanceNotFound):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	}
+	return &response.Body, nil
 }
 
 // socketsOfOthers returns the sockets with which other applications on this machine serve an instance.

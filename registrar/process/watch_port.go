@@ -23,7 +23,7 @@ const (
 
 // awaitPort returns false if ctx ends before the port of the instance is open.
 func (k *keeper) awaitPort(ctx context.Context) bool {
-	return retry{interval: startInterval, quiet: slowStart, report: k.OnRetry}.do(ctx, func() error {
+	return k.retry(ctx, retryTimes{interval: startInterval, quiet: slowStart}, func() error {
 		if k.CheckForwarder != nil {
 			if err := k.CheckForwarder(ctx, k.Instance.Address); err != nil {
 				return err
@@ -47,20 +47,23 @@ func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
 	return tryPort(ctx, &registry.Instance{Address: "localhost", Port: k.Instance.Port}) == nil
 }
 
-// reportPort reports when the port of an instance is closed or opened again, until ctx ends. A
-// timeout is not reported, because that would take all instances of an overloaded service out of
-// discovery.
-func reportPort(ctx context.Context, r *client.Registration, instance *registry.Instance) {
+// reportPort reports to the registry and the supervisor when the port is closed or opened again, until
+// ctx ends. A timeout is not reported, because that would take all instances of an overloaded service
+// out of discovery.
+func (k *keeper) reportPort(ctx context.Context, r *client.Registration) {
 	open := true
+	k.Supervisor.setPortClosed(false)
 	for concurrent.Sleep(ctx, portInterval) {
 		// The errors of Report are ignored, because the client retries a report that has failed.
-		err := tryPort(ctx, instance)
+		err := tryPort(ctx, &k.Instance)
 		switch {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
 			open = false
+			k.Supervisor.setPortClosed(true)
 			_ = r.Report(ctx, registry.Unhealthy, "the port refuses connections")
 		case !open && err == nil:
 			open = true
+			k.Supervisor.setPortClosed(false)
 			_ = r.Report(ctx, registry.Healthy, "")
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -15,7 +16,9 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/cmd/muster/ports"
 	"github.com/musterhq/muster/cmd/muster/sidecar"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/proxy/proxyenv"
@@ -34,6 +37,14 @@ const notifySocket = "NOTIFY_SOCKET"
 // without a command, when ctx ends.
 func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	child := r.newChild(ctx, p) // before Open removes variables, and before the output is detached
+	supervisor := newSupervisor(p)
+	if r.readyAddr != "" {
+		listener, err := ports.ListenTCP(ctx, r.readyAddr, "--ready-addr")
+		if err != nil {
+			return err
+		}
+		defer ports.ServeHTTP(ctx, listener, supervisor)()
+	}
 	var config proxy.Config
 	if r.withProxy {
 		if config, err = r.proxy.Open(ctx); err != nil {
@@ -92,9 +103,9 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	}
 
 	if !r.registers() {
-		return runUnregistered(ctx, p, child)
+		return runUnregistered(ctx, p, child, supervisor)
 	}
-	return r.runRegistered(ctx, p, sdk, child, describeProxy(config))
+	return r.runRegistered(ctx, p, sdk, child, supervisor, describeProxy(config))
 }
 
 // newChild returns nil without a command. The child writes directly to the terminal or pipe.
@@ -159,18 +170,18 @@ func describeProxy(config proxy.Config) string {
 	return text.String()
 }
 
-func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd) error {
-	return process.RunUnregistered(ctx, child, func() {
+func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd, supervisor *process.Supervisor) error {
+	return process.RunUnregistered(ctx, child, supervisor, func() {
 		if err := p.Connection.CheckAccess(ctx); err != nil {
 			fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err))
 		}
-		notifyReady(p)
 	})
 }
 
 // runRegistered keeps the application registered. child is nil if the application already runs.
 func (r *runFlags) runRegistered(
-	ctx context.Context, p *cli.Program, sdk *client.Client, child *exec.Cmd, proxyAddresses string,
+	ctx context.Context, p *cli.Program, sdk *client.Client, child *exec.Cmd, supervisor *process.Supervisor,
+	proxyAddresses string,
 ) error {
 	api, err := p.Connection.Client()
 	if err != nil {
@@ -198,9 +209,9 @@ func (r *runFlags) runRegistered(
 			r.announceRegistration(p, kept.Instance(), proxyAddresses)
 			kept.reportProblems(ctx, true)
 		},
-		OnReady: func() { notifyReady(p) },
-		OnRetry: notYet,
-		OnError: func(err error) { fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err)) },
+		Supervisor: supervisor,
+		OnRetry:    notYet,
+		OnError:    func(err error) { fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err)) },
 	}
 	if r.forwarder != nil {
 		config.CheckForwarder = r.checkForwarder
@@ -237,11 +248,18 @@ func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.
 	return tracers, stop
 }
 
-// notifyReady tells systemd that the start is complete, if the unit waits for that.
-func notifyReady(p *cli.Program) {
-	if socket := p.Getenv(notifySocket); socket != "" {
-		if err := systemd.Notify(socket, "READY=1"); err != nil {
-			fmt.Fprintf(p.Stderr, "muster: can't report the start to systemd: %s\n", err)
+// newSupervisor returns the supervisor of the application. It notifies systemd only if the unit waits for that.
+func newSupervisor(p *cli.Program) *process.Supervisor {
+	socket := p.Getenv(notifySocket)
+	var warnOnce sync.Once
+	notify := func(message string) {
+		if socket == "" {
+			return
+		}
+		if err := systemd.Notify(socket, message); err != nil {
+			warnOnce.Do(func() { fmt.Fprintf(p.Stderr, "muster: can't report the start to systemd: %s\n", err) })
 		}
 	}
+	log := func(line string) { fmt.Fprintf(p.Stderr, "muster: %s\n", escape.Line(line)) }
+	return &process.Supervisor{Notify: notify, Log: log}
 }

@@ -38,7 +38,8 @@ and form the baseline. The version of an instance is its metadata 'version'.
 
 From then on, the first healthy instance of a new version starts a rollout. The version gets at most 5% of the calls
 for the first quarter of the duration, and then its fair share. It is rolled back if it fails more than the baseline,
-takes twice as long, or crashes. Muster does not start or stop instances.
+takes twice as long, or crashes. Muster does not start or stop instances. But 'muster run' and the SDK hold an instance
+of the new version: it is not ready until its verdict, so a deploy tool stops at a bad version.
 
 The command sets auto_rollout in the policy. It is refused while the service has a manual split.`,
 		Example:           "  muster rollout enable payments",
@@ -78,8 +79,8 @@ func rolloutDisable(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "disable SERVICE",
 		Short: "Turn automatic rollouts off",
-		Long: `Disable automatic rollouts. That ends a running rollout and forgets all verdicts, so every healthy
-instance gets calls again, even one of a rejected version.`,
+		Long: `Disable automatic rollouts. That ends a running rollout, releases all held instances and forgets all
+verdicts, so every healthy instance gets calls again, even one of a rejected version.`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {

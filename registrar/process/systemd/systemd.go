@@ -49,14 +49,27 @@ func Report(ctx context.Context, ready func() error, send func(message string) e
 	}
 }
 
+// Ready is the message that completes a start.
+const Ready = "READY=1\nSTATUS=ready"
+
 // statusMessage returns the message for systemd.
 // notReady is the reason why the node is not ready, or nil.
 func statusMessage(notReady error) string {
 	if notReady == nil {
-		return "READY=1\nSTATUS=ready"
+		return Ready
 	}
+	return Status(notReady.Error())
+}
+
+// Status returns the message that sets the text which `systemctl status` shows.
+func Status(text string) string {
 	// Each line is a command for systemd, and systemd drops messages of more than 4 KiB.
-	return fmt.Sprintf("STATUS=%.1000s", strings.ReplaceAll(notReady.Error(), "\n", "; "))
+	return fmt.Sprintf("STATUS=%.1000s", strings.ReplaceAll(text, "\n", "; "))
+}
+
+// ExtendTimeout returns the message that lets a start take at least this much longer.
+func ExtendTimeout(d time.Duration) string {
+	return fmt.Sprint("EXTEND_TIMEOUT_USEC=", d.Microseconds())
 }
 
 // Notify sends a message to the socket that systemd has named in NOTIFY_SOCKET.
