@@ -258,11 +258,44 @@ func TestRolloutProblems(t *testing.T) {
 		}
 		var healthy []*registry.Instance
 		for _, version := range test.healthy {
-			healthy = append(healthy, &registry.Instance{Metadata: map[string]string{"version": version}})
+			healthy = append(healthy, instanceOf(version, registry.Healthy))
 		}
 		got, _ := rolloutProblem(p, healthy, test.running)
 		if !strings.Contains(got, test.want) || (got == "") != (test.want == "") {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+func instanceOf(version string, status registry.Status) *registry.Instance {
+	return &registry.Instance{ID: "m" + version, Status: status, Metadata: map[string]string{"version": version}}
+}
+
+func TestHeldInstancesOfARejectedVersion(t *testing.T) {
+	p := &registry.Policy{Service: "shop", Rollouts: registry.Rollouts{
+		{Version: "1", State: registry.RolloutSkipped},
+		{Version: "2", State: registry.RolloutRolledBack},
+		{Version: "3", State: registry.RolloutRunning},
+	}}
+	baseline := instanceOf("1", registry.Healthy)
+	expired := instanceOf("2", registry.Unhealthy)
+	expired.Expired = true
+	for name, test := range map[string]struct {
+		instances []*registry.Instance
+		isFound   bool
+	}{
+		"held":              {[]*registry.Instance{baseline, instanceOf("2", registry.Healthy)}, true},
+		"held, not healthy": {[]*registry.Instance{baseline, instanceOf("2", registry.Unhealthy)}, true},
+		"canary":            {[]*registry.Instance{baseline, instanceOf("3", registry.Healthy)}, false},
+		"process is gone":   {[]*registry.Instance{baseline, expired}, false},
+		"last resort":       {[]*registry.Instance{instanceOf("2", registry.Healthy)}, false},
+	} {
+		s := &survey{instances: map[string][]*registry.Instance{"shop": test.instances}}
+		s.cluster.Writes.Available = true
+		s.policies.Policies = []*registry.Policy{p}
+		f := s.checkSplits()
+		if isFound := strings.Contains(f[0].Message, "no capacity: m2 (version 2)"); isFound != test.isFound {
+			t.Errorf("%s: got %+v", name, f)
 		}
 	}
 }

@@ -111,9 +111,13 @@ func (s *survey) checkSplits() (f findings) {
 			f.add(Warning, "", message,
 				fmt.Sprintf("Finish the release, and remove the shares with 'muster split %s --clear'.", p.Service))
 		}
-		if problem, advice := rolloutProblem(p, s.healthy[p.Service], s.running[p.Service]); problem != "" {
-			f.add(Warning, "", p.Service+": "+escape.Line(problem), advice)
+		report := func(problem, advice string) {
+			if problem != "" {
+				f.add(Warning, "", p.Service+": "+escape.Line(problem), advice)
+			}
 		}
+		report(rolloutProblem(p, s.instances[p.Service], s.running[p.Service]))
+		report(rejectedInstances(p, s.instances[p.Service]))
 	}
 	if more := len(f) - maxNamedServices; more > 0 {
 		f = f[:maxNamedServices]
@@ -125,7 +129,8 @@ func (s *survey) checkSplits() (f findings) {
 
 // rolloutProblem returns empty strings if the automatic rollouts of a service need no attention. The
 // last argument is zero unless a rollout is running.
-func rolloutProblem(p *registry.Policy, healthy []*registry.Instance, running api.Rollout) (problem, advice string) {
+func rolloutProblem(p *registry.Policy, all []*registry.Instance, running api.Rollout) (problem, advice string) {
+	healthy := slices.DeleteFunc(slices.Clone(all), func(i *registry.Instance) bool { return !i.Discoverable() })
 	var accepted, rejected []string
 	for _, r := range p.Rollouts {
 		switch {
@@ -153,4 +158,27 @@ func rolloutProblem(p *registry.Policy, healthy []*registry.Instance, running ap
 				"or take it out with 'muster rollout abort %s VERSION'.", p.Service)
 	}
 	return "", ""
+}
+
+// rejectedInstances returns empty strings unless instances of rejected versions run without getting calls.
+// They are held if they were not ready before the rejection, so their supervisor may be restarting them in vain.
+func rejectedInstances(p *registry.Policy, instances []*registry.Instance) (problem, advice string) {
+	var names []string
+	var version string
+	hasAlternative := false
+	for _, i := range instances {
+		switch {
+		case !p.Rollouts.IsRejected(i.Version()):
+			hasAlternative = hasAlternative || i.Discoverable()
+		case !i.Expired && !i.Maintenance.Enabled:
+			version = i.Version()
+			names = append(names, fmt.Sprintf("%s (version %s)", i.ID, version))
+		}
+	}
+	if len(names) == 0 || !hasAlternative { // Without an alternative, they get the calls.
+		return "", ""
+	}
+	return "instances of a rejected version are held out of service, and add no capacity: " + listOf(names),
+		fmt.Sprintf("Deploy an accepted version or a fix in their place, or stop them. If the rollback was a "+
+			"mistake, run 'muster rollout retry %s %s'.", p.Service, escape.Line(version))
 }

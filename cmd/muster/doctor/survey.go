@@ -78,8 +78,8 @@ type survey struct {
 	policiesErr error
 
 	// These maps have the services with automatic rollouts.
-	healthy map[string][]*registry.Instance
-	running map[string]api.Rollout // only while a rollout is running
+	instances map[string][]*registry.Instance // with any status
+	running   map[string]api.Rollout          // only while a rollout is running
 
 	lastDay    api.HistoryEventList
 	lastDayErr error
@@ -176,22 +176,22 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 	return s, ctx.Err()
 }
 
-// readPolicies sets the fields policies, healthy and running.
+// readPolicies sets the fields policies, instances and running.
 func (s *survey) readPolicies(ctx context.Context) (err error) {
 	if s.policies, err = get(ctx, s.client, apiclient.ListPolicies()); err != nil {
 		return err
 	}
-	s.healthy = map[string][]*registry.Instance{}
+	s.instances = map[string][]*registry.Instance{}
 	s.running = map[string]api.Rollout{}
 	for _, p := range s.policies.Policies {
 		if len(p.Rollouts) == 0 {
 			continue
 		}
-		found, err := get(ctx, s.client, apiclient.Discover(p.Service, apiclient.Query{}))
+		found, err := get(ctx, s.client, apiclient.Discover(p.Service, apiclient.Query{Status: registry.StatusAny}))
 		if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
 			return err
 		}
-		s.healthy[p.Service] = found.Instances
+		s.instances[p.Service] = found.Instances
 
 		if canary := p.Rollouts.Running(); canary != nil {
 			s.running[p.Service], err = get(ctx, s.client, apiclient.GetRollout(p.Service, canary.Version))
