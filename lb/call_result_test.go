@@ -59,12 +59,15 @@ func TestBadInstanceGetsFewerCalls(t *testing.T) {
 
 // TestErrorsEverywhereEjectNothing: four of five calls fail at every instance, for example because of one broken URL.
 func TestErrorsEverywhereEjectNothing(t *testing.T) {
+	// An instance whose first call fails counts as slow until successes correct its latency. With so few
+	// successes, adaptive can avoid it for most of a minute. So the shares are judged over three minutes.
+	const total, minCalls = 18000, 18000 * 15 / 100
 	for _, strategy := range lb.Strategies() {
 		synctest.Test(t, func(t *testing.T) {
 			var log eventLog
 			s := newService(t, strategy, instances(3), lb.WithEjection(lb.Ejection{}), lb.WithOnChange(log.add))
 			calls := map[string]int{}
-			for n := range 6000 {
+			for n := range total {
 				call := acquire(t, s)
 				calls[call.Instance().ID]++
 				time.Sleep(10 * time.Millisecond)
@@ -79,8 +82,8 @@ func TestErrorsEverywhereEjectNothing(t *testing.T) {
 				t.Errorf("%s: %s, want at most one ejection", strategy, &log)
 			}
 			for _, i := range instances(3) {
-				if calls[i.ID] < 600 {
-					t.Errorf("%s: calls went to %v, want at least 600 for each", strategy, calls)
+				if calls[i.ID] < minCalls {
+					t.Errorf("%s: calls went to %v, want at least %d for each", strategy, calls, minCalls)
 				}
 			}
 		})
