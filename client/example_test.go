@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"log"
+	"net"
+	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/client"
@@ -71,6 +74,46 @@ func ExampleClient_Register() {
 			log.Print("registration: ", status.State, " ", status.Err)
 		}
 	}()
+}
+
+// The server accepts calls while it is held, because they decide its verdict. Only its readiness probe waits.
+func ExampleRegistration_AwaitReady() {
+	c, err := client.New(client.Config{})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+
+	var isReady atomic.Bool
+	http.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
+		if !isReady.Load() {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	})
+	listener, err := net.Listen("tcp", "127.0.0.1:8080")
+	if err != nil {
+		log.Fatal(err)
+	}
+
+	ctx := context.Background()
+	instance := registry.Instance{
+		Service: "payments", Address: "127.0.0.1", Port: 8080, Metadata: map[string]string{"version": "2.4"},
+	}
+	r, err := c.Register(ctx, instance, client.InBackground())
+	if err != nil {
+		log.Fatal(err)
+	}
+	go func() {
+		var logged string
+		err := r.AwaitReady(ctx, func(reason error) {
+			if reason.Error() != logged {
+				logged = reason.Error()
+				log.Print("not ready: ", reason)
+			}
+		})
+		isReady.Store(err == nil)
+	}()
+	log.Print(http.Serve(listener, nil))
 }
 
 func ExampleRegistration_Drain() {

@@ -83,6 +83,40 @@ func registerKilledProcess(t *testing.T, s *clienttest.Server, port int) {
 	}
 }
 
+func TestRunHoldsANewVersionUntilItsVerdict(t *testing.T) {
+	t.Parallel()
+	addr, readyURL, application := serveCluster(t), unusedAddress(t), listen(t)
+	run(t, addr, "register web --id old --address 127.0.0.1 --port 1 --meta version=1").wantSuccess()
+	run(t, addr, "rollout enable web").wantSuccess()
+	wantProbe := func(want int) {
+		t.Helper()
+		eventually(t, func() error {
+			response, err := nethttp.Get(readyURL)
+			if err != nil {
+				return err
+			}
+			defer response.Body.Close()
+			if response.StatusCode != want {
+				return fmt.Errorf("the readiness probe got %s, want %d", response.Status, want)
+			}
+			return nil
+		})
+	}
+
+	command := start(t, addr, fmt.Sprintf("run web --address 127.0.0.1 --port %d --meta version=2 --ready-addr %s",
+		application.Addr().(*net.TCPAddr).Port, strings.TrimPrefix(readyURL, "http://")))
+	command.stderr.waitFor(t, "'muster rollout status web 2'")
+	wantProbe(nethttp.StatusServiceUnavailable)
+	run(t, addr, "rollout abort web 2").wantSuccess()
+	command.stderr.waitFor(t, "'muster rollout retry web 2'")
+	wantProbe(nethttp.StatusServiceUnavailable)
+	run(t, addr, "rollout promote web 2").wantSuccess()
+	wantProbe(nethttp.StatusOK)
+	_ = application.Close()
+	wantProbe(nethttp.StatusServiceUnavailable)
+	command.stop(exitOK)
+}
+
 func TestRunWithoutCluster(t *testing.T) {
 	wait, exit := exitOnRequest(t)
 	c := start(t, "127.0.0.1:1", "run web --port 8000 -- sh -c", "echo done; "+wait+"; exit 3")

@@ -1,0 +1,82 @@
+package process
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/registrar/process/systemd"
+	"github.com/musterhq/muster/registry"
+)
+
+func TestStartTimeoutIsExtendedOnlyWhileAHoldIsPending(t *testing.T) {
+	for _, c := range []struct {
+		reason     error
+		status     string
+		isExtended bool
+	}{
+		{errors.New("a check\nREADY=1"), "STATUS=not ready: a check; READY=1", false},
+		{canaryAfter(time.Minute), "STATUS=not ready (1m of 4m): shop 2 is the canary", true},
+		{rejected(false), "'muster rollout retry shop 2'", false},
+		{rejected(true), "shop 2 is rejected", true},
+	} {
+		var messages []string
+		s := &Supervisor{Notify: func(m string) { messages = append(messages, m) }, Log: func(string) {}}
+		s.waiting(c.reason)
+		isExtended := slices.Contains(messages, systemd.ExtendTimeout(startExtension))
+		if !strings.Contains(messages[0], c.status) || isExtended != c.isExtended {
+			t.Errorf("%v: got %q, want %q and an extension: %t", c.reason, messages, c.status, c.isExtended)
+		}
+	}
+}
+
+func canaryAfter(elapsed time.Duration) error {
+	return &client.HoldError{
+		Service: "shop", Version: "2", State: registry.RolloutRunning,
+		Pending: true, Elapsed: elapsed, Duration: 4 * time.Minute,
+	}
+}
+
+func rejected(isPending bool) error {
+	return &client.HoldError{Service: "shop", Version: "2", State: registry.RolloutRolledBack, Pending: isPending}
+}
+
+func TestEachChangeOfAHoldIsLoggedOnce(t *testing.T) {
+	var lines []string
+	s := &Supervisor{Notify: func(string) {}, Log: func(line string) { lines = append(lines, line) }}
+	for _, reason := range []error{canaryAfter(time.Second), canaryAfter(time.Minute), rejected(false), rejected(false)} {
+		s.waiting(reason)
+	}
+	s.started()
+	s.waiting(rejected(false))
+	if len(lines) != 3 {
+		t.Errorf("got %q, want one line each for the canary, the rejection and the end of the hold", lines)
+	}
+}
+
+func TestReadinessProbe(t *testing.T) {
+	s := &Supervisor{Notify: func(string) {}, Log: func(string) {}}
+	for _, step := range []struct {
+		name   string
+		do     func()
+		status int
+	}{
+		{"held", func() { s.waiting(canaryAfter(0)) }, http.StatusServiceUnavailable},
+		{"started", s.started, http.StatusOK},
+		{"port closed", func() { s.setPortClosed(true) }, http.StatusServiceUnavailable},
+		{"port open again", func() { s.setPortClosed(false) }, http.StatusOK},
+		{"stopping", s.stopping, http.StatusServiceUnavailable},
+	} {
+		step.do()
+		response := httptest.NewRecorder()
+		s.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/", nil))
+		if response.Code != step.status {
+			t.Errorf("%s: got %d, want %d", step.name, response.Code, step.status)
+		}
+	}
+}
