@@ -266,6 +266,13 @@ func TestOnlyMaintenanceAtTheStartPreventsAHold(t *testing.T) {
 		h.wantHeld(time.Second, registry.RolloutRunning, true)
 		h.setMaintenance(true)
 		h.wantHeld(10*time.Second, registry.RolloutRunning, true)
+
+		// After a retry, the version is new, and has no rollout while its only instance is in maintenance.
+		h.change(api.RolloutAbort)
+		h.change(api.RolloutRetry)
+		_ = h.wantWaiting(time.Minute)
+		h.setMaintenance(false)
+		h.wantHeld(2*time.Second, registry.RolloutRunning, true)
 	})
 }
 
