@@ -36,7 +36,9 @@ func (c Config) OpenTLS() (*auth.NodeDir, error) {
 
 	dir, err := auth.OpenNodeDir(c.TLSDir, c.Logger)
 	if errors.Is(err, os.ErrPermission) {
-		err = fmt.Errorf("%w; the node runs as user %d, so run 'chown -R %[2]d %s'", err, os.Geteuid(), c.TLSDir)
+		// The directory may be /etc/muster, whose other files must not belong to the node.
+		err = fmt.Errorf("%w; the node runs as user %d, so give it the certificates and keys with chown",
+			err, os.Geteuid())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("--tls-dir: %w", err)

@@ -196,3 +196,35 @@ func TestDevSecure(t *testing.T) {
 	c.stop(exitOK)
 	wantNoTemporaryFiles(t)
 }
+
+func TestTLSInitWritesTheSettingsOfEachMachine(t *testing.T) {
+	t.Chdir(t.TempDir())
+	run(t, "", "tls init --node n1=muster.internal,10.0.0.1 --node n2=fd00::2,10.0.0.2").wantSuccess()
+	for path, wants := range map[string][]string{
+		"pki/n1/muster.yaml": {`http-addr: "10.0.0.1:7300"`, `join: ["10.0.0.1:7302", "[fd00::2]:7302"]`},
+		"pki/n2/muster.yaml": {`node-id: "n2"`, `peer-addr: "[fd00::2]:7301"`, `gossip-addr: "[fd00::2]:7302"`},
+		"pki/n2/client.env":  {"\nMUSTER_ADDR=10.0.0.1:7300,[fd00::2]:7300\n"},
+	} {
+		text, _ := os.ReadFile(path)
+		for _, want := range wants {
+			if !strings.Contains(string(text), want) {
+				t.Errorf("%s lacks %q:\n%s", path, want, text)
+			}
+		}
+	}
+
+	// The check needs addresses of this machine.
+	run(t, "", "tls init --dir local --node n1=127.0.0.1").wantSuccess()
+	const check = "server --check --config local/n1/muster.yaml --data-dir data --tls-dir local/n1"
+	if r := run(t, "", check); !strings.Contains(r.stdout, "of node n1 are valid") {
+		t.Errorf("the node refuses its settings: %s", r.stderr)
+	}
+}
+
+func TestTLSInitWritesNoSettingsIfANodeHasNoIPAddress(t *testing.T) {
+	t.Chdir(t.TempDir())
+	run(t, "", "tls init --node n1=10.0.0.1 --node n2=n2.internal").wantSuccess()
+	if _, err := os.Stat("pki/n1/muster.yaml"); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("got %v, want no settings, because the list of the nodes would be incomplete", err)
+	}
+}

@@ -5,10 +5,11 @@
 
 data-dir: /var/lib/muster
 
-# For a cluster of three machines, set these before the first start. `muster tls init` makes the certificates.
+# For a cluster of three machines, `muster tls init` writes this file and the certificates. Copy them here before the first start.
+# With certificates from elsewhere, set these:
 #node-id: n1
 # With services.crt and services.key in this directory, the node also issues certificates to services.
-#tls-dir: /etc/muster/tls
+#tls-dir: /etc/muster
 #http-addr: 10.0.0.1:7300
 #peer-addr: 10.0.0.1:7301
 #gossip-addr: 10.0.0.1:7302

@@ -82,7 +82,11 @@ overwrites nothing.
 
 Copy each node's TLS directory to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep
 ca.key away from the nodes, because it can issue an operator's certificate. A node without hosts gets a certificate
-for the loopback interface.`,
+for the loopback interface.
+
+If each node has an IP address, its directory also gets the settings of its machine: muster.yaml for the node, and
+client.env for the other units. With the package, copy the content of the directory to /etc/muster, start the unit
+muster, and run 'muster cluster init' once.`,
 		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
@@ -99,6 +103,9 @@ for the loopback interface.`,
 					"use 'muster tls issue' for more certificates, or another --dir", err)
 			}
 			if err != nil {
+				return err
+			}
+			if err := writeSettings(f.dir, machinesOf(subjects)); err != nil {
 				return err
 			}
 			return describeDirectories(p, f.dir, subjects)
