@@ -1,75 +1,75 @@
 #!/usr/bin/env bash
-# Releases the code in the directory SERVICE: starts it beside the old version, waits for the verdict, and stops the loser.
+# Restarts a service with another version, on one machine after the other. It stops at the first machine on which that fails.
 #
-#   ./deploy.sh SERVICE VERSION
+#   ./deploy.sh SERVICE            deploys the directory SERVICE with units/SERVICE.service
+#   ./deploy.sh SERVICE VERSION    goes back to a version that is already on the machines
 #
-# The exit status is 0 if the version is accepted, and 1 if it did not start or is rejected. After an interruption, run it again.
-# shellcheck disable=SC2029 # The variables in the commands of ssh are those of this script.
+# After an interruption, run it again. To leave out a machine that is down, set MACHINES.
 set -euo pipefail
 cd "$(dirname "$0")"
+machines=${MACHINES:-app1 app2 app3}
+service=${1:?usage: ./deploy.sh SERVICE [VERSION]}
+version=${2:-}
 
-machines=(app1 app2)
-
-refuse() {
-	echo "$1" >&2
-	exit 2
+# upload runs on a machine. The directory of a version appears only when it is complete.
+upload() {
+	mkdir -p "/srv/$service"
+	partial=$(mktemp -d "/srv/$service/.upload-XXXXXX")
+	tar -xzm -C "$partial"
+	echo "VERSION=$version" >"$partial/version.env"
+	sync -f "$partial"
+	mv -T "$partial" "/srv/$service/$version"
 }
 
-[[ $# == 2 && -f units/$1@.service && $2 =~ ^[A-Za-z0-9][A-Za-z0-9._-]*$ ]] ||
-	refuse "usage: ./deploy.sh SERVICE VERSION, with a service from units/SERVICE@.service, and a version such as 2.4"
-service=$1
-version=$2
-unit=$service@$version.service
-directory=/srv/$service/$version
-
-# start_on MACHINE gives the version a directory and a unit of its own, so that it changes nothing for the old one.
-start_on() {
-	local upload=/srv/$service/.upload
-	tar -c -C "$service" . | ssh "$1" "rm -rf $upload && mkdir $upload && tar -x --no-same-owner -C $upload" &&
-		ssh "$1" "test -d $directory || mv $upload $directory" &&
-		scp -q "units/$service@.service" "$1:/etc/systemd/system/$unit" &&
-		ssh "$1" "systemctl daemon-reload && systemctl enable --quiet --now $unit"
+# restart_with VERSION runs on a machine.
+restart_with() {
+	ln -sfn "$1" current && cp "current/$service.service" /etc/systemd/system/ && systemctl -q enable "$service" && sync -f . &&
+		systemctl restart "$service" 2>/dev/null
 }
 
-# stop VERSION removes a version from all machines.
-stop() {
-	local machine file=/etc/systemd/system/$service@$1.service
-	for machine in "${machines[@]}"; do
-		echo "stopping $service $1 on $machine"
-		ssh "$machine" "{ test ! -f $file || systemctl disable --quiet --now $service@$1.service; } &&
-			rm -rf $file /srv/$service/$1 /var/cache/$service/$1" || echo "warning: $service $1 may still run on $machine" >&2
-	done
-}
-
-# Change nothing unless Muster will check the version, all machines respond, and the name of the version stands for this code.
-[[ $(muster policy "$service") == *auto_rollout:* ]] || refuse "deploys need automatic rollouts; see 'muster rollout enable $service'"
-checksums=$(cd "$service" && find . -type f -exec sha256sum {} +)
-installed=
-for machine in "${machines[@]}"; do
-	installed+=$(ssh "$machine" "mkdir -p /srv/$service && ls /srv/$service")$'\n'
-	ssh "$machine" "test ! -d $directory || (cd $directory && sha256sum --check --status)" <<<"$checksums" ||
-		refuse "$machine has $service $version with other code: choose a new version"
-done
-
-for machine in "${machines[@]}"; do
-	echo "starting $service $version on $machine"
-	if ! start_on "$machine"; then
-		echo "$service $version has not started on $machine" >&2
-		ssh "$machine" journalctl --no-pager --lines 30 --unit "$unit" >&2 || true
-		# A version that was installed before may be the only one that serves.
-		grep -qxF "$version" <<<"$installed" || stop "$version"
-		exit 1
+# activate runs on a machine, and finishes even if the connection is lost. The link `good` names the last version that became ready.
+activate() {
+	cd "/srv/$service"
+	[[ -d $version ]] || { echo "$HOSTNAME has no version $version of $service, only: $(ls -dt -- [0-9a-f]???????)" && exit 1; }
+	exec 9>.lock
+	flock -n 9 || { echo "$HOSTNAME: waiting for another deploy" && flock 9; }
+	start=$(date '+%F %T.%6N')
+	if restart_with "$version"; then
+		ln -sfn "$version" good
+		exit
 	fi
-done
+	status=$(systemctl show --value --property StatusText "$service")
+	log=$(journalctl --quiet --unit "$service" --since "$start" --output cat | tail -n 50)
+	if [[ ! -e good ]]; then
+		systemctl -q disable --now "$service" && outcome="is stopped"
+	elif restart_with "$(readlink good)"; then
+		outcome="runs $(readlink good) again"
+	fi
+	printf '%s\n' "$log" "$status" "$HOSTNAME: $service $version has failed, and the service ${outcome:-could not be restored}"
+	exit 1
+}
 
-verdict=0
-muster rollout status "$service" "$version" || verdict=$?
-if ((verdict == 0)); then
-	for old in $(sort -u <<<"$installed"); do
-		[[ $old == "$version" ]] || stop "$old"
-	done
-elif ((verdict == 1)); then
-	stop "$version"
-	echo "to give this version another rollout, run 'muster rollout retry $service $version' and deploy it again" >&2
+# on MACHINE COMMAND runs a command with the functions and variables above.
+on() {
+	ssh -o ConnectTimeout=10 -o ServerAliveInterval=5 "$1" \
+		"set -e; $(declare -p service version; declare -f upload restart_with activate); $2"
+}
+
+# The version is a checksum of the code and the unit, so one name never stands for two programs.
+if [[ -z $version ]]; then
+	archive=$(mktemp)
+	trap 'rm "$archive"' EXIT
+	tar -cf "$archive" --sort=name --mtime=@0 --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX \
+		-C "$service" . -C "$PWD/units" "$service.service"
+	version=$(sha256sum <"$archive" | cut -c 1-8)
 fi
-exit "$verdict"
+
+for machine in $machines; do
+	if [[ -v archive ]] && on "$machine" "test ! -d /srv/$service/$version"; then
+		echo "$machine: uploading $service $version"
+		gzip <"$archive" | on "$machine" upload
+	fi
+	echo "$machine: restarting $service with $version"
+	on "$machine" activate
+done
+echo "$service $version runs on $machines"

@@ -2,9 +2,11 @@ package docs
 
 import (
 	"encoding/json"
+	"fmt"
 	"os/exec"
 	"strings"
 	"testing"
+	"time"
 )
 
 // The machines have no internet, so Caddy can't get a certificate for the name in the guide.
@@ -13,13 +15,42 @@ const (
 	domain        = "shop.local"
 )
 
-// asCIJob is put in front of a command, which then has only the credentials that the guide gives to CI.
-const asCIJob = "env -u MUSTER_TLS_DIR MUSTER_CA_FILE=pki/ca.crt MUSTER_TOKEN=$(cat secrets/ci.token) "
+// deploy runs the script as CI does, without credentials for Muster.
+const deploy = "env -u MUSTER_ADDR -u MUSTER_TLS_DIR ./deploy.sh "
 
 // withStatus is put after a command that is expected to fail.
 const withStatus = " 2>&1 || echo exit status $?"
 
 const clusterWorks = "The cluster works and survives the failure of 1 more node."
+
+// badOrder is how the visitors describe an order that the bad version has failed. A GET is retried on
+// the baseline, so only orders may fail.
+const badOrder = "POST /orders: 500 Internal Server Error: " + badVersionBody
+
+var machines = []string{"app1", "app2", "app3"}
+
+func TestFirstPartOfProductionGuideIsShort(t *testing.T) {
+	const maxCommandLines = 20
+	firstPart, _, found := strings.Cut(readPage(t, "docs/guides/production.md"), "\n## 2. ")
+	if !found || !strings.Contains(firstPart, "is rejected") {
+		t.Fatal("the first part of the guide must include a bad release")
+	}
+	lines := 0
+	for _, block := range codeBlock.FindAllStringSubmatch(firstPart, -1) {
+		switch language, text := block[2], block[3]; language {
+		case "sh":
+			lines += strings.Count(text, "\n")
+		case "console":
+			lines += strings.Count("\n"+text, "\n$ ") + strings.Count(text, "\\\n")
+		}
+	}
+	if lines > maxCommandLines {
+		t.Errorf("the first part has %d command lines, want at most %d", lines, maxCommandLines)
+	}
+	if claim := fmt.Sprintf("takes %d commands", lines); !strings.Contains(firstPart, claim) {
+		t.Errorf("the guide must say that the first part %s", claim)
+	}
+}
 
 // team is the terminal of a team whose shop has visitors.
 type team struct {
@@ -27,10 +58,13 @@ type team struct {
 	guide    string
 	visitors *visitors
 	killed   string // the name of the leader that was killed
+
+	// The versions of the shop that the guide has deployed.
+	first, rejected, latest string
 }
 
 // TestFirstWeek builds the shop of the production guide on empty machines. Then it does what a team does
-// in its first week, while visitors buy. While the nodes run, only orders at the bad version may fail.
+// in its first week, while visitors buy. Each step says which of their calls may fail.
 func TestFirstWeek(t *testing.T) {
 	if !hasMachines() {
 		t.Skip("'.ci/full production' runs this test")
@@ -38,81 +72,175 @@ func TestFirstWeek(t *testing.T) {
 	guide := strings.ReplaceAll(readPage(t, "docs/guides/production.md"), domainInGuide, domain)
 	sh := startBash(t, exec.CommandContext(t.Context(), "on", "workstation", "bash"))
 	sh.triesOnce = true
-	sh.must("cd muster && sed -i s/" + domainInGuide + "/" + domain + "/ examples/production/edge/Caddyfile")
+	sh.must("cd muster && sed -i s/" + domainInGuide + "/" + domain + "/ examples/production/edge/caddy/Caddyfile")
 	sh.runPage(guide)
+	sh.expect(`grep -c '"price"' visits.log`, "1200")
 
 	team := &team{shell: sh, guide: guide, visitors: startVisitors(t)}
+	versions := strings.Fields(team.read("ssh app1 'cd /srv/shop && ls -dtr [0-9a-f]???????'"))
+	if len(versions) != 3 {
+		t.Fatalf("the guide has uploaded the versions %v, want three", versions)
+	}
+	team.first, team.rejected, team.latest = versions[0], versions[1], versions[2]
+	team.must("cp shop/shop.py good.py")
+
 	for _, step := range []struct {
 		name string
 		run  func()
 	}{
-		{"kill the CI job of a bad version", team.killJobOfBadVersion},
+		{"deploy an import error", team.deployImportError},
+		{"kill the CI job of a bad version, and run it again", team.killJobOfBadVersion},
+		{"go back, and forward again", team.goBack},
+		{"make mistakes in deploys", team.makeMistakes},
 		{"restart the services and the ingress", team.restartUnits},
-		{"reboot a machine", func() { team.reboot("app1") }},
-		{"reboot the machines while all nodes are down", team.rebootWithoutNodes},
+		{"reboot a machine", func() { team.reboot("app3", "muster", "shop", "payments", "worker") }},
+		{"reboot a machine while all nodes are down", team.rebootWithoutNodes},
 		{"kill the leader", team.killLeader},
 		{"rotate tokens", team.rotateTokens},
-		{"make mistakes in deploys", team.makeMistakes},
-		{"release a good version", team.releaseGoodVersion},
-		{"repeat a deploy, and go back", team.repeatDeployAndGoBack},
 		{"find out what has happened", team.readHistory},
 		{"look at the rules and the monitoring", team.checkRulesAndMonitoring},
+		{"cut the power in both steps of a rollout", team.cutPowerDuringRollout},
+		{"cut the power with only a rejected version", team.cutPowerWithRejectedVersion},
 	} {
+		start := time.Now()
 		step.run()
-		team.visitors.wantNoFailure(step.name)
+		team.visitors.wantNoFailure(fmt.Sprintf("%s (%s)", step.name, time.Since(start).Round(time.Second)))
 	}
 }
 
-// The bad version stays, and runs without calls during the next steps.
-func (team *team) killJobOfBadVersion() {
-	team.must("cp shop/shop.py good.py")
-	team.must(`echo 'app.before_request(lambda: ("` + badVersionBody + `", 500))' >> shop/shop.py`)
-	team.must("set -m; " + asCIJob + "./deploy.sh shop 4 > job.log 2>&1 & job=$!; set +m")
-	team.await("cat job.log", "... step 1 of 2 ...")
-	team.must("kill -KILL -$job")
-	team.expect("muster rollout status shop -o json | grep -o '\"state\": .*'", `"state": "running",`)
-	team.must("mv good.py shop/shop.py")
+// read returns what a command prints, which must succeed.
+func (team *team) read(command string) string {
+	team.t.Helper()
+	output, ok := team.run(command)
+	if !ok {
+		team.t.Fatalf("%s has failed, and printed:\n%s", command, output)
+	}
+	return strings.TrimSpace(output)
+}
 
-	team.expect("muster rollout status shop 4"+withStatus, "... shop 4 was rolled back: ... exit status 1")
-	// A GET is retried on the baseline, so only orders may fail.
-	failed := team.visitors.forgive("POST /orders: 500 Internal Server Error: " + badVersionBody)
-	team.t.Logf("the bad version has failed %d orders", failed)
+// changeShop makes the code of the shop that of the latest version, with one more line.
+func (team *team) changeShop(line string) {
+	team.must("{ cat good.py; echo '" + line + "'; } > shop/shop.py")
+}
+
+// startJob deploys the shop in the background, in a process group of its own. It returns the version
+// when its rollout has begun.
+func (team *team) startJob() (version string) {
+	team.must("set -m; " + deploy + "shop > job.log 2>&1 & job=$!; set +m")
+	team.await("ssh app1 systemctl status shop | grep Status:", "... is the canary, and waits for its verdict...")
+	return team.read("ssh app1 readlink /srv/shop/current")
+}
+
+// wantOnlyVersion checks the links and the registry.
+func (team *team) wantOnlyVersion(version string) {
+	team.t.Helper()
+	links := team.read("for m in app{1..3}; do ssh $m readlink /srv/shop/current; done")
+	if strings.Count(links, version) != len(machines) {
+		team.t.Fatalf("the links point to\n%s\nwant %s", links, version)
+	}
+	team.await("muster discover shop -o json | grep -c '\"version\": \""+version+"\"'", "3")
+}
+
+// startsAfterApp1 tells when the shop has started on the machines that a bad version must not reach.
+const startsAfterApp1 = "for m in app2 app3; do ssh $m systemctl show shop -p InvocationID; done"
+
+// gunicorn opens its port before it fails, so only the health check keeps the restart from succeeding.
+func (team *team) deployImportError() {
+	before := team.read(startsAfterApp1)
+	team.changeShop("import missing")
+	team.expect(deploy+"shop"+withStatus,
+		"... No module named 'missing' ... app1: shop ... has failed, and the service runs ... again exit status 1")
+	team.expect(startsAfterApp1, before)
+	team.wantOnlyVersion(team.latest)
+}
+
+// The second job waits for the restart of the first, and then finds the version rejected.
+func (team *team) killJobOfBadVersion() {
+	before := team.read(startsAfterApp1)
+	team.changeShop(`app.before_request(lambda: None if __import__("flask").request.path == "/health" else ("` +
+		badVersionBody + `", 500))`)
+	team.startJob()
+	team.must("kill -KILL -$job")
+	team.expect(deploy+"shop"+withStatus, "app1: restarting ... waiting for another deploy ... "+
+		"is rejected: ... 'muster rollout retry shop ... and the service runs ... again exit status 1")
+	team.expect(startsAfterApp1, before)
+	team.wantOnlyVersion(team.latest)
+	team.t.Logf("the bad version has failed %d orders", team.visitors.forgive(badOrder))
+}
+
+// goBack names a version, and then deploys the code of an earlier one.
+func (team *team) goBack() {
+	const uploads = "for m in app{1..3}; do ssh $m 'ls -di /srv/shop/*/ | grep -v -e current -e good'; done"
+	const onlyRestarts = "app1: restarting shop with %[1]s app2: restarting shop with %[1]s " +
+		"app3: restarting shop with %[1]s shop %[1]s runs on app1 app2 app3"
+	before := team.read(uploads)
+
+	start := time.Now()
+	team.expect(deploy+"shop "+team.first, fmt.Sprintf(onlyRestarts, team.first))
+	team.t.Logf("going back has taken %s", time.Since(start).Round(time.Second))
+	team.wantOnlyVersion(team.first)
+
+	team.must("cp good.py shop/shop.py")
+	team.expect(deploy+"shop", fmt.Sprintf(onlyRestarts, team.latest))
+	team.wantOnlyVersion(team.latest)
+	team.expect(uploads, before)
+}
+
+// makeMistakes names a version that does not exist, breaks off an upload, and forgets the token
+// of a new service.
+func (team *team) makeMistakes() {
+	team.expect(deploy+"shop 2"+withStatus, "... app1 has no version 2 of shop, only: ... exit status 1")
+	team.wantOnlyVersion(team.latest)
+
+	team.must("cp -r payments blog && sed s/payments/blog/g units/payments.service > units/blog.service")
+	team.expect("(gzip() { command gzip | head -c 200; }; export -f gzip; "+deploy+"blog)"+withStatus,
+		"app1: uploading blog ... unexpected end of file ... exit status ...")
+	team.expect("ssh app1 ls /srv/blog", "")
+
+	team.expect(deploy+"blog"+withStatus, "... Failed to set up credentials ... and the service is stopped exit status 1")
+	team.expect("ssh app1 systemctl is-enabled blog || true", "disabled")
+	team.must("ssh app1 systemctl reset-failed")
 }
 
 func (team *team) restartUnits() {
-	team.must("for m in app1 app2; do ssh $m systemctl restart shop@2 payments@1 worker; done")
-	team.must("ssh edge systemctl restart muster-ingress")
+	team.must("for m in app{1..3}; do ssh $m systemctl restart shop payments worker; done")
+	team.must("ssh app1 systemctl restart muster-ingress")
 }
 
-func (team *team) reboot(machine string) {
-	ssh := "ssh " + machine + " "
+// reboot returns when the units are active again.
+func (team *team) reboot(machine string, units ...string) {
+	ssh := "ssh -o ConnectTimeout=2 " + machine + " "
 	bootID := "$(" + ssh + "cat /proc/sys/kernel/random/boot_id)"
 	team.must("before=" + bootID)
 	team.must(ssh + "systemctl reboot || true") // The connection may end first.
 	team.await("after="+bootID+" && test $after != $before", "")
-	team.await(ssh+"systemctl is-active shop@2 shop@4 payments@1 worker", "active active active active")
+	team.awaitUnits(machine, units...)
+}
+
+func (team *team) awaitUnits(machine string, units ...string) {
+	team.t.Helper()
+	command := "ssh -o ConnectTimeout=2 " + machine + " systemctl is-active " + strings.Join(units, " ")
+	team.await(command, strings.Repeat("active ", len(units)))
 }
 
 // The callers still know the ports, and the rules and the certificates are on disk. But without the nodes,
 // an instance can't tell its callers that it stops. So a POST can meet its end, and must not be repeated.
 func (team *team) rebootWithoutNodes() {
-	team.must("for m in n1 n2 n3; do ssh $m systemctl stop muster; done")
-	team.reboot("app1")
-	team.reboot("app2")
+	team.must("for m in app{1..3}; do ssh $m systemctl disable --now muster; done")
+	team.reboot("app3", "shop", "payments", "worker")
 	const maxLostOrders = 10 // one second of them
 	lost := team.visitors.forgive("POST /orders")
-	team.t.Logf("without the nodes, the reboots have failed %d orders", lost)
+	team.t.Logf("without the nodes, the reboot has failed %d orders", lost)
 	if lost > maxLostOrders {
 		team.t.Errorf("want at most %d failed orders", maxLostOrders)
 	}
-	team.must("for m in n1 n2 n3; do ssh $m systemctl start --no-block muster; done")
+	team.must("for m in app{1..3}; do ssh $m systemctl enable --now --no-block muster; done")
 	team.await("muster cluster | head -n 1", clusterWorks)
 }
 
 func (team *team) killLeader() {
 	var cluster struct{ Leader string }
-	status, _ := team.run("muster cluster -o json")
-	if err := json.Unmarshal([]byte(status), &cluster); err != nil {
+	if err := json.Unmarshal([]byte(team.read("muster cluster -o json")), &cluster); err != nil {
 		team.t.Fatalf("read the status of the cluster: %v", err)
 	}
 	team.killed = cluster.Leader
@@ -121,64 +249,24 @@ func (team *team) killLeader() {
 	team.await("muster cluster | head -n 1", clusterWorks)
 }
 
-// rotateTokens runs the commands of the guide for the shop, and the same for the edge. The release of
-// the next step shows that the edge still learns of changes.
+// rotateTokens runs the commands of the guide for the shop. The edge needs no restart, and the next
+// restarts of the shop show that it still learns of changes.
 func (team *team) rotateTokens() {
-	team.must(laterBlock(team.t, team.guide))
-	team.must(`muster token create edge --identity edge --read shop > secrets/edge.token
-		ssh edge install -o muster-ingress -m 400 /dev/stdin /etc/muster/edge.token < secrets/edge.token
+	team.must(`muster token create edge --identity edge --read shop |
+		ssh app1 install -o muster-ingress -m 400 /dev/stdin /etc/muster/edge.token
 		muster token revoke --old edge`)
-	team.expect("muster token list | awk '{print $2}' | grep -cE '^(shop|edge)$'", "2")
-}
-
-// makeMistakes releases a version that crashes at its start, first under the name of the running one.
-// Then it deploys a version that the guide has rolled back, and one while rollouts are disabled.
-func (team *team) makeMistakes() {
-	team.must(`echo 'throw new Error("a mistake");' >> payments/payments.js`)
-	team.expect(asCIJob+"./deploy.sh payments 1"+withStatus, "... choose a new version exit status 2")
-	team.expect(asCIJob+"./deploy.sh payments 2"+withStatus, "... Error: a mistake ... exit status 1")
-	team.expect("ssh app1 'ls /srv/payments; ls /etc/systemd/system | grep payments@'", "1 payments@1.service")
-
-	team.expect(asCIJob+"./deploy.sh shop 3"+withStatus, "... 'muster rollout retry shop 3' ... exit status 1")
-	team.expect("ssh app1 ls /srv/shop", "2 4")
-
-	team.must("muster rollout disable payments")
-	team.expect(asCIJob+"./deploy.sh payments 3"+withStatus, "... 'muster rollout enable payments' exit status 2")
-	team.must("muster rollout enable payments")
-}
-
-// releaseGoodVersion has the default duration, and so takes four minutes.
-func (team *team) releaseGoodVersion() {
-	team.expect(asCIJob+"./deploy.sh shop 5", "... shop 5 was promoted: ...")
-	team.wantOnlyVersion("5")
-}
-
-func (team *team) repeatDeployAndGoBack() {
-	team.must(asCIJob + "./deploy.sh shop 5")
-	team.wantOnlyVersion("5")
-	team.must(asCIJob + "./deploy.sh shop 2")
-	team.wantOnlyVersion("2")
-}
-
-func (team *team) wantOnlyVersion(version string) {
-	team.t.Helper()
-	team.expect("curl -s https://"+domain, `{"price":4,"version":"`+version+`"}`)
-	for _, machine := range []string{"app1", "app2"} {
-		team.expect("ssh "+machine+" 'ls /srv/shop; ls /etc/systemd/system/*.wants | grep shop@'",
-			version+" shop@"+version+".service")
-	}
-	team.expect("muster discover shop --status any | cut -d ' ' -f 1", "ID app1-"+version+" app2-"+version)
+	team.must(laterBlock(team.t, team.guide))
+	team.expect("muster token list | awk '{print $2}' | grep -cE '^(shop-app.|edge)$'", "4")
 }
 
 func (team *team) readHistory() {
-	history, _ := team.run("muster why --since 1h")
+	history := team.read("muster why --since 1h")
 	team.t.Logf("muster why --since 1h\n%s", history)
 	for _, event := range []string{
-		"release shop 4 began its rollout",
-		"rollback shop 4 rolled back: ... to the canary failed (100%)",
-		"shop 4: app1-4 restarted",
+		"release shop ... began its rollout",
+		"rollback shop ... rolled back: ... to the canary failed (100%)",
 		"cluster Muster ... started on " + team.killed + " after a crash",
-		"release shop 5 ... promoted",
+		"release shop ... promoted",
 	} {
 		if !hasLine(history, event) {
 			team.t.Errorf("the history has no event like %q", event)
@@ -199,10 +287,77 @@ func (team *team) checkRulesAndMonitoring() {
 	for _, service := range []string{"shop", "payments", "postgres"} {
 		team.expect("muster access "+service+" | head -n 1", "... This is enforced.")
 	}
-	team.await("curl -s http://ops:9090/api/v1/query --data-urlencode 'query=sum(up)'", `...,"6"]...`)
-	team.await("curl -s http://ops:9090/api/v1/alerts", "...MusterRolloutFailed...")
-	team.must("ssh ops 'muster snapshot verify /var/lib/muster-backup/$(ls /var/lib/muster-backup/ | tail -n 1)'")
+	team.await("curl -s http://app3:9090/api/v1/query --data-urlencode 'query=sum(up)'", `...,"6"]...`)
+	team.await("curl -s http://app3:9090/api/v1/alerts", "...MusterRolloutFailed...")
+	team.must("ssh app3 'muster snapshot verify /var/lib/muster-backup/$(ls /var/lib/muster-backup/ | tail -n 1)'")
 	team.must("muster doctor")
+}
+
+// cutPower switches all machines off and on again. It returns when their units are active and the shop
+// takes orders.
+func (team *team) cutPower() {
+	team.t.Helper()
+	team.power("off")
+	team.await("! curl -s -m 1 https://"+domain, "")
+	start := time.Now()
+	team.power("on")
+	for _, machine := range machines {
+		team.awaitUnits(machine, "muster", "shop", "payments", "worker")
+	}
+	team.awaitUnits("app1", "caddy", "muster-ingress")
+	team.awaitUnits("app2", "postgresql@15-main", "muster-postgres")
+	team.await("muster cluster | head -n 1", clusterWorks)
+	team.await("curl -s -m 5 -X POST https://"+domain+"/orders", `{"order":...}`)
+	team.t.Logf("the shop works %s after the power has returned", time.Since(start).Round(time.Second))
+}
+
+func (team *team) power(state string) {
+	team.t.Helper()
+	power := exec.CommandContext(team.t.Context(), "power", append([]string{state}, machines...)...)
+	if output, err := power.CombinedOutput(); err != nil {
+		team.t.Fatalf("power %s: %v: %s", state, err, output)
+	}
+}
+
+// A new leader starts the clock again, so each cut gets a rollout of its own.
+func (team *team) cutPowerDuringRollout() {
+	team.must("muster rollout enable shop --duration 40s")
+	for _, step := range []string{"1", "2"} {
+		team.changeShop("# step " + step)
+		version := team.startJob()
+		team.await("muster rollout status shop -o json | grep '\"step\"'", `"step": `+step+"...")
+		team.visitors.leave()
+		team.cutPower()
+		team.visitors.arrive()
+		team.expect("muster rollout status shop "+version, "... was promoted: ...")
+
+		team.must("! wait $job")
+		team.must(deploy + "shop")
+		team.wantOnlyVersion(version)
+	}
+}
+
+// The rejected version of the guide fails only the home page, so the visitors stay away.
+func (team *team) cutPowerWithRejectedVersion() {
+	team.visitors.leave()
+	team.must("for m in app2 app3; do ssh app1 tar -c -C /srv/shop " + team.rejected +
+		" | ssh $m tar -x -C /srv/shop; done")
+	team.must("for m in app{1..3}; do ssh $m ln -sfn " + team.rejected + " /srv/shop/current; done")
+	team.cutPower()
+	team.wantOnlyVersion(team.rejected)
+
+	// An application that has started before the nodes was not held. Now they run, so each one is.
+	team.must("for m in app{1..3}; do ssh $m systemctl restart --no-block shop; done")
+	for _, machine := range machines {
+		team.await("ssh "+machine+" 'journalctl -n 5 -u shop' | grep -o 'hold has ended'", "hold has ended")
+		team.awaitUnits(machine, "shop")
+	}
+	team.expect("curl -s https://"+domain+"/checkout", `{"methods":...}`)
+	team.expect("muster rollout status shop "+team.rejected+withStatus, "... was rolled back: ... exit status 1")
+
+	team.must(deploy + "shop " + team.latest)
+	team.wantOnlyVersion(team.latest)
+	team.visitors.arrive()
 }
 
 // laterBlock returns the commands that the guide has for a later day.

@@ -143,9 +143,12 @@ func (sh *shell) runBlock(instruction, language, text string) (commands int) {
 		text = strings.ReplaceAll(text, "\\\n", "")
 		for _, entry := range strings.Split("\n"+text, "\n$ ")[1:] {
 			command, want, _ := strings.Cut(entry, "\n")
-			if instruction == "retry" {
+			switch instruction {
+			case "retry":
 				sh.await(command, want)
-			} else {
+			case "fails":
+				sh.expect("! "+command, want)
+			default:
 				sh.expect(command, want)
 			}
 			commands++
@@ -208,11 +211,11 @@ func (sh *shell) repeat(command, want string, limit time.Duration) {
 	}
 }
 
-// variable matches what differs between runs: indexes, times, the user with the host, which node is the leader, and
-// numbers of calls.
+// variable matches what differs between runs: indexes, times, the user with the host, which node is the leader,
+// numbers of calls, and checksums.
 var variable = regexp.MustCompile(
 	`index \d+|[\d-]{10} [\d:]{8}|\d{8}T\d{6}Z|\[by \S+@\S+\]|\bn[123]\b|:73[012]0\b|` +
-		`\d+s ago|\d+ of \d+ calls|of \d+ to the baseline|for \d+ seconds?|(since|until) [\d:]{8}`)
+		`\d+s ago|\d+ of \d+ calls|of \d+ to the baseline|for \d+ seconds?|(since|until) [\d:]{8}|\b[\da-f]{8}\b`)
 
 // matches reports whether a command has printed what the page shows. There, "..." stands for output that is left out.
 func matches(got, want string) bool {

@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// edgeAddress is the public address that test/production/machines.sh gives to the machine edge.
+// edgeAddress is the public address that test/production/machines.sh gives to the machine app1.
 const edgeAddress = "203.0.113.4:443"
 
 // badVersionBody is how the bad version of the shop responds to every request.
@@ -26,6 +26,7 @@ const badVersionBody = "this is the bad version"
 type visitors struct {
 	t      *testing.T
 	client *http.Client
+	stops  []func() // end the calls of each kind
 
 	mu       sync.Mutex
 	calls    int
@@ -41,10 +42,25 @@ func startVisitors(t *testing.T) *visitors {
 		ForceAttemptHTTP2: true,
 	}
 	v := &visitors{t: t, client: &http.Client{Transport: transport, Timeout: 20 * time.Second}}
-	for _, request := range []string{"GET /", "GET /checkout", "POST /orders"} {
-		t.Cleanup(concurrent.Start(t.Context(), func(ctx context.Context) { v.repeat(ctx, request) }))
-	}
+	v.arrive()
+	t.Cleanup(v.leave)
 	return v
+}
+
+func (v *visitors) arrive() {
+	for _, request := range []string{"GET /", "GET /checkout", "POST /orders"} {
+		stop := concurrent.Start(v.t.Context(), func(ctx context.Context) { v.repeat(ctx, request) })
+		v.stops = append(v.stops, stop)
+	}
+}
+
+// leave returns when the running calls have finished.
+func (v *visitors) leave() {
+	for _, stop := range v.stops {
+		stop()
+	}
+	v.stops = nil
+	v.client.CloseIdleConnections()
 }
 
 // repeat does not wait for responses, so the rate stays the same if the shop is slow.
@@ -52,7 +68,7 @@ func (v *visitors) repeat(ctx context.Context, request string) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	for concurrent.Sleep(ctx, 100*time.Millisecond) {
-		calls.Go(func() { v.record(request, v.call(ctx, request)) })
+		calls.Go(func() { v.record(request, v.call(context.WithoutCancel(ctx), request)) })
 	}
 }
 

@@ -6,16 +6,17 @@
 # Each machine is a container with systemd and an SSH server. The user anna on the machine workstation can log in to all others as root.
 # Her directory muster stands for a clone of this repository, with the package DEB in dist.
 #
-# The command runs on the internet, which is a network with only edge and workstation. `on MACHINE COMMAND...` is on its PATH.
+# The command runs on the internet, which is a network with only app1 and workstation. The scripts `on` and `power` are on its PATH.
+# There, shop.local stands for shop.example.com.
+#
+# To try things by hand, use the command `bash`. Or use `sleep 1h`, and reach the machines with the script `enter`.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-image=${XDG_CACHE_HOME:-$HOME/.cache}/muster-machines/image
+cache=${XDG_CACHE_HOME:-$HOME/.cache}/muster-machines
+image=$cache/image
 
-declare -A address=(
-	[n1]=10.0.0.1 [n2]=10.0.0.2 [n3]=10.0.0.3 [edge]=10.0.0.4 [app1]=10.0.0.5 [app2]=10.0.0.6 [db]=10.0.0.7 [ops]=10.0.0.8
-	[workstation]=10.0.0.100
-)
-declare -A public_address=([edge]=203.0.113.4 [workstation]=203.0.113.100)
+declare -A address=([app1]=10.0.0.1 [app2]=10.0.0.2 [app3]=10.0.0.3 [workstation]=10.0.0.100)
+declare -A public_address=([app1]=203.0.113.4 [workstation]=203.0.113.100)
 
 # create_disk MACHINE gives a machine its own copy of the image, in memory.
 create_disk() {
@@ -28,7 +29,7 @@ create_disk() {
 	{
 		echo "127.0.0.1 localhost"
 		# Caddy signs the certificate of such a name itself. For a public name, it would need Let's Encrypt.
-		echo "${public_address[edge]} shop.local"
+		echo "${public_address[app1]} shop.local"
 		for name in "${!address[@]}"; do
 			echo "${address[$name]} $name"
 		done
@@ -74,18 +75,18 @@ create_user() {
 	chroot "$root" chown -R anna: /home/anna
 }
 
-# boot MACHINE runs a machine until it is switched off.
+# boot MACHINE boots a machine whenever it has power. A machine that shuts down switches its power off.
 boot() {
-	local status rebooted=133
 	mkdir "$cgroup/$1"
 	echo "$BASHPID" >"$cgroup/$1/cgroup.procs"
-	until
-		status=0
-		SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn --boot --quiet --register=no --keep-unit --console=passive \
+	while sleep 0.2; do
+		[[ ! -e /run/off-$1 ]] || continue
+		if SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 systemd-nspawn --boot --quiet --register=no --keep-unit --console=passive \
 			--resolv-conf=off --timezone=off --link-journal=no --machine "$1" --directory "$scratch/$1/root" \
-			--network-namespace-path "/run/netns/$1" || status=$?
-		((status != rebooted))
-	do :; done
+			--network-namespace-path "/run/netns/$1"; then
+			power off "$1"
+		fi
+	done
 }
 
 await_boot() {
@@ -111,13 +112,14 @@ run_machines() {
 		create_disk "$machine"
 	done
 	create_user
+	export PATH=$here:$PATH MUSTER_MACHINES=1
 	for machine in "${!address[@]}"; do
 		boot "$machine" >"$scratch/$machine/boot.log" 2>&1 &
 	done
-	export PATH=$here:$PATH MUSTER_MACHINES=1
 	for machine in "${!address[@]}"; do
 		await_boot "$machine"
 	done
+	echo "the machines have booted" >&2
 	"$@"
 }
 
@@ -144,4 +146,7 @@ mkdir "$cgroup"
 trap remove_machines EXIT
 # The script starts again as the first process of new namespaces. When that process ends, the kernel ends all others.
 export scratch cgroup
-unshare --mount --net --pid --mount-proc --kill-child "$0" "$@"
+(
+	echo "$BASHPID" >"$cache/pid"
+	exec unshare --mount --net --pid --mount-proc --kill-child "$0" "$@"
+)

@@ -1,4 +1,4 @@
-# /etc/prometheus/prometheus.yml on ops
+# /etc/prometheus/prometheus.yml on app3
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

@@ -8,6 +8,8 @@ const { json } = require("node:stream/consumers");
 // Returns the status and the body of the response.
 async function handle(request) {
   switch (`${request.method} ${request.url}`) {
+    case "GET /health":
+      return [200, {}];
     case "GET /methods":
       return [200, { methods: ["card", "invoice"], version: process.env.VERSION }];
     case "POST /charges": {

@@ -27,6 +27,12 @@ def call_payments(method, path, body=None):
     return response.json()
 
 
+@app.get("/health")
+def health():
+    """Calls no other service, because an outage of that one must not take the shop out of discovery."""
+    return "ok"
+
+
 @app.get("/")
 def home():
     return {"price": PRICE, "version": os.environ["VERSION"]}
