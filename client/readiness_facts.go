@@ -11,10 +11,10 @@ import (
 
 // readinessFacts is what the registry says about an instance that waits for its readiness.
 type readinessFacts struct {
-	instance    *registry.Instance // nil if the registry does not have it
-	isSkipped   bool               // callers skip the instance, because it lacks the identity that the rules demand
-	hasRollouts bool               // the instance has a version, and its service has automatic rollouts
-	rollout     *api.Rollout       // of the instance's version; nil while that is new
+	instance      *registry.Instance // nil if the registry does not have it
+	lacksIdentity bool               // callers skip the instance, because it lacks the identity that the rules demand
+	hasRollouts   bool               // the instance has a version, and its service has automatic rollouts
+	rollout       *api.Rollout       // of the instance's version; nil while that is new
 }
 
 // read reads the instance first, and its rollout afterwards. Both reads are linearizable. The log entry that
@@ -48,7 +48,7 @@ func (w *readinessWait) read(ctx context.Context, own *registry.Instance) (facts
 		if err != nil && !errors.Is(err, registry.ErrPolicyNotFound) {
 			return facts, err
 		}
-		facts.isSkipped = response.Body.Access.Enforced()
+		facts.lacksIdentity = response.Body.Access.Enforced()
 	}
 	return facts, nil
 }
@@ -67,7 +67,7 @@ func (f readinessFacts) problem(own *registry.Instance) error {
 		withoutMaintenance := *f.instance // The maintenance would hide the problem.
 		withoutMaintenance.Maintenance = registry.Maintenance{}
 		return errors.New(withoutMaintenance.Problem())
-	case f.isSkipped:
+	case f.lacksIdentity:
 		return errSkippedByCallers
 	}
 	return nil

@@ -11,13 +11,13 @@ import (
 
 // awaitReady completes the start when the registration is ready. A rolling restart then stops the next instance.
 func (k *keeper) awaitReady(ctx context.Context) {
-	if k.Supervisor.hasStarted() {
+	if k.Readiness.hasStarted() {
 		return // A process that was ready once is never held.
 	}
 	start := time.Now()
 	isLogged := false
 	err := k.registration.AwaitReady(ctx, func(reason error) {
-		k.Supervisor.waiting(reason)
+		k.Readiness.reportWaiting(reason)
 
 		// The supervisor logs a hold, and Observe a registration that fails.
 		_, isHeld := errors.AsType[*client.HoldError](reason)
@@ -28,7 +28,7 @@ func (k *keeper) awaitReady(ctx context.Context) {
 		}
 	})
 	if err == nil {
-		k.Supervisor.started()
+		k.Readiness.reportStarted()
 	}
 }
 
@@ -36,6 +36,6 @@ func (k *keeper) awaitReady(ctx context.Context) {
 // down, waiting would only make systemd kill an application that its callers still know.
 func (k *keeper) completeStartIfOutage(ctx context.Context, err error) {
 	if ctx.Err() == nil && k.outage.Observe(err) {
-		k.Supervisor.started()
+		k.Readiness.reportStarted()
 	}
 }

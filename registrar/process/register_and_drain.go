@@ -50,9 +50,9 @@ type Config struct {
 	// Observe follows each registration, and must block until the context ends.
 	Observe func(context.Context, *client.Registration)
 
-	// Supervisor is told when the start is complete: when the registration is ready, as in
+	// Readiness is told when the start is complete: when the registration is ready, as in
 	// [client.Registration.AwaitReady], or when the application listens and the registry is down.
-	Supervisor *Supervisor
+	Readiness *ReadinessReporter
 
 	// OnRetry gets the reason why the instance is not registered yet.
 	OnRetry func(error)
@@ -94,14 +94,14 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 
 // RunUnregistered is like [Run], but registers nothing. It calls onStarted when the child runs, and then
 // completes the start.
-func RunUnregistered(ctx context.Context, command *exec.Cmd, supervisor *Supervisor, onStarted func()) error {
+func RunUnregistered(ctx context.Context, command *exec.Cmd, readiness *ReadinessReporter, onStarted func()) error {
 	child, err := startChild(ctx, command)
 	if err != nil {
 		return err
 	}
 	onStarted()
-	supervisor.started()
-	return child.wait(context.WithoutCancel(ctx), func(context.Context) { supervisor.stopping() })
+	readiness.reportStarted()
+	return child.wait(context.WithoutCancel(ctx), func(context.Context) { readiness.reportStopping() })
 }
 
 // KeepRegistered is like [Run] for an application that something else has started.
@@ -207,7 +207,7 @@ func (k *keeper) awaitAddress(ctx context.Context) bool {
 // drain takes the application out of discovery, and waits until its callers know that. The end of
 // ctx only shortens the shutdown delay.
 func (k *keeper) drain(ctx context.Context) {
-	k.Supervisor.stopping()
+	k.Readiness.reportStopping()
 	k.stop()
 	if k.registration == nil {
 		return
@@ -223,7 +223,7 @@ func (k *keeper) drain(ctx context.Context) {
 
 // close ends the registration, unless a drain has done that. exit is nil after a requested stop.
 func (k *keeper) close(ctx context.Context, exit *registry.Exit) {
-	k.Supervisor.stopping()
+	k.Readiness.reportStopping()
 	k.stop()
 	if k.registration != nil {
 		k.giveBack(ctx)
@@ -282,7 +282,7 @@ func (k *keeper) retry(ctx context.Context, r retryTimes, step func() error) boo
 	start := time.Now()
 	reported := false
 	for err := step(); err != nil; err = step() {
-		k.Supervisor.waiting(err)
+		k.Readiness.reportWaiting(err)
 		reportIsDue := !reported && time.Since(start) >= r.quiet
 		if reportIsDue && ctx.Err() == nil {
 			k.OnRetry(err)

@@ -53,7 +53,7 @@ func newFixture(t *testing.T) *fixture {
 		CheckAccess: func() error { return nil },
 		SetAddress:  func(context.Context, *registry.Instance) error { return nil },
 		Observe:     func(ctx context.Context, _ *client.Registration) { <-ctx.Done() },
-		Supervisor:  &Supervisor{Notify: f.notify, Log: func(string) {}},
+		Readiness:   &ReadinessReporter{Notify: f.notify, Log: func(string) {}},
 		OnRetry:     func(error) {},
 		OnError:     func(err error) { t.Errorf("got %v, want no error", err) },
 	}

@@ -52,18 +52,18 @@ func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
 // out of discovery.
 func (k *keeper) reportPort(ctx context.Context, r *client.Registration) {
 	open := true
-	k.Supervisor.setPortClosed(false)
+	k.Readiness.setPortClosed(false)
 	for concurrent.Sleep(ctx, portInterval) {
 		// The errors of Report are ignored, because the client retries a report that has failed.
 		err := tryPort(ctx, &k.Instance)
 		switch {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
 			open = false
-			k.Supervisor.setPortClosed(true)
+			k.Readiness.setPortClosed(true)
 			_ = r.Report(ctx, registry.Unhealthy, "the port refuses connections")
 		case !open && err == nil:
 			open = true
-			k.Supervisor.setPortClosed(false)
+			k.Readiness.setPortClosed(false)
 			_ = r.Report(ctx, registry.Healthy, "")
 		}
 	}

@@ -37,13 +37,13 @@ const notifySocket = "NOTIFY_SOCKET"
 // without a command, when ctx ends.
 func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	child := r.newChild(ctx, p) // before Open removes variables, and before the output is detached
-	supervisor := newSupervisor(p)
+	readiness := newReadinessReporter(p)
 	if r.readyAddr != "" {
 		listener, err := ports.ListenTCP(ctx, r.readyAddr, "--ready-addr")
 		if err != nil {
 			return err
 		}
-		defer ports.ServeHTTP(ctx, listener, supervisor)()
+		defer ports.ServeHTTP(ctx, listener, readiness)()
 	}
 	var config proxy.Config
 	if r.withProxy {
@@ -103,9 +103,9 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	}
 
 	if !r.registers() {
-		return runUnregistered(ctx, p, child, supervisor)
+		return runUnregistered(ctx, p, child, readiness)
 	}
-	return r.runRegistered(ctx, p, sdk, child, supervisor, describeProxy(config))
+	return r.runRegistered(ctx, p, sdk, child, readiness, describeProxy(config))
 }
 
 // newChild returns nil without a command. The child writes directly to the terminal or pipe.
@@ -170,8 +170,8 @@ func describeProxy(config proxy.Config) string {
 	return text.String()
 }
 
-func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd, supervisor *process.Supervisor) error {
-	return process.RunUnregistered(ctx, child, supervisor, func() {
+func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd, readiness *process.ReadinessReporter) error {
+	return process.RunUnregistered(ctx, child, readiness, func() {
 		if err := p.Connection.CheckAccess(ctx); err != nil {
 			fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err))
 		}
@@ -180,7 +180,7 @@ func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd, super
 
 // runRegistered keeps the application registered. child is nil if the application already runs.
 func (r *runFlags) runRegistered(
-	ctx context.Context, p *cli.Program, sdk *client.Client, child *exec.Cmd, supervisor *process.Supervisor,
+	ctx context.Context, p *cli.Program, sdk *client.Client, child *exec.Cmd, readiness *process.ReadinessReporter,
 	proxyAddresses string,
 ) error {
 	api, err := p.Connection.Client()
@@ -209,9 +209,9 @@ func (r *runFlags) runRegistered(
 			r.announceRegistration(p, kept.Instance(), proxyAddresses)
 			kept.reportProblems(ctx, true)
 		},
-		Supervisor: supervisor,
-		OnRetry:    notYet,
-		OnError:    func(err error) { fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err)) },
+		Readiness: readiness,
+		OnRetry:   notYet,
+		OnError:   func(err error) { fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err)) },
 	}
 	if r.forwarder != nil {
 		config.CheckForwarder = r.checkForwarder
@@ -248,8 +248,8 @@ func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.
 	return tracers, stop
 }
 
-// newSupervisor returns the supervisor of the application. It notifies systemd only if the unit waits for that.
-func newSupervisor(p *cli.Program) *process.Supervisor {
+// newReadinessReporter returns the supervisor of the application. It notifies systemd only if the unit waits for that.
+func newReadinessReporter(p *cli.Program) *process.ReadinessReporter {
 	socket := p.Getenv(notifySocket)
 	var warnOnce sync.Once
 	notify := func(message string) {
@@ -261,5 +261,5 @@ func newSupervisor(p *cli.Program) *process.Supervisor {
 		}
 	}
 	log := func(line string) { fmt.Fprintf(p.Stderr, "muster: %s\n", escape.Line(line)) }
-	return &process.Supervisor{Notify: notify, Log: log}
+	return &process.ReadinessReporter{Notify: notify, Log: log}
 }

@@ -16,9 +16,9 @@ import (
 // time between two reports of the hold, also on a busy machine. It delays the failure of a bad start.
 const startExtension = 20 * time.Second
 
-// Supervisor reports the readiness of the application to the program that has started muster run: to systemd
+// ReadinessReporter reports the readiness of the application to the program that has started muster run: to systemd
 // with messages, and to others as an [http.Handler]. It is safe for concurrent use.
-type Supervisor struct {
+type ReadinessReporter struct {
 	Notify func(message string) // delivers a message of the protocol sd_notify(3)
 	Log    func(line string)    // gets each change of a hold
 
@@ -32,10 +32,10 @@ type Supervisor struct {
 
 // ServeHTTP responds with 200 once the start is complete, as long as the application's port is open and no stop
 // has begun. Otherwise it responds with 503. It gives no reason, because anybody may ask.
-func (s *Supervisor) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
-	s.mu.Lock()
-	isReady := s.isStarted && !s.isPortClosed && !s.isStopping
-	s.mu.Unlock()
+func (r *ReadinessReporter) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	r.mu.Lock()
+	isReady := r.isStarted && !r.isPortClosed && !r.isStopping
+	r.mu.Unlock()
 	if !isReady {
 		http.Error(w, "not ready; see the log of 'muster run'", http.StatusServiceUnavailable)
 		return
@@ -43,32 +43,32 @@ func (s *Supervisor) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintln(w, "ready")
 }
 
-// waiting reports why the start is not complete. During a hold, it must be called every few seconds.
-func (s *Supervisor) waiting(reason error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.isStarted {
+// reportWaiting reports why the start is not complete. During a hold, it must be called every few seconds.
+func (r *ReadinessReporter) reportWaiting(reason error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.isStarted {
 		return
 	}
 	held, isHeld := errors.AsType[*client.HoldError](reason)
 	if !isHeld {
-		s.setStatus("not ready: " + reason.Error())
+		r.setStatus("not ready: " + reason.Error())
 		return
 	}
 
 	text := fmt.Sprintf("%s; %s", held, adviceFor(held))
-	if text != s.hold {
-		s.hold = text
-		s.Log("not ready: " + text)
+	if text != r.hold {
+		r.hold = text
+		r.Log("not ready: " + text)
 	}
 	if held.Duration > 0 {
 		elapsed := registry.Duration(held.Elapsed.Round(time.Second))
-		s.setStatus(fmt.Sprintf("not ready (%s of %s): %s", elapsed, registry.Duration(held.Duration), text))
+		r.setStatus(fmt.Sprintf("not ready (%s of %s): %s", elapsed, registry.Duration(held.Duration), text))
 	} else {
-		s.setStatus("not ready: " + text)
+		r.setStatus("not ready: " + text)
 	}
 	if held.Pending {
-		s.Notify(systemd.ExtendTimeout(startExtension))
+		r.Notify(systemd.ExtendTimeout(startExtension))
 	}
 }
 
@@ -81,42 +81,42 @@ func adviceFor(held *client.HoldError) string {
 		"'muster rollout retry %s %s'", held.Service, held.Version)
 }
 
-// setStatus needs s.mu.
-func (s *Supervisor) setStatus(status string) {
-	if status != s.status {
-		s.status = status
-		s.Notify(systemd.Status(status))
+// setStatus needs r.mu.
+func (r *ReadinessReporter) setStatus(status string) {
+	if status != r.status {
+		r.status = status
+		r.Notify(systemd.Status(status))
 	}
 }
 
-// started completes the start. Later calls do nothing.
-func (s *Supervisor) started() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.isStarted {
+// reportStarted completes the start. Later calls do nothing.
+func (r *ReadinessReporter) reportStarted() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.isStarted {
 		return
 	}
-	s.isStarted = true
-	if s.hold != "" {
-		s.Log("ready: the hold has ended")
+	r.isStarted = true
+	if r.hold != "" {
+		r.Log("ready: the hold has ended")
 	}
-	s.Notify(systemd.Ready)
+	r.Notify(systemd.Ready)
 }
 
-func (s *Supervisor) hasStarted() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.isStarted
+func (r *ReadinessReporter) hasStarted() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.isStarted
 }
 
-func (s *Supervisor) setPortClosed(isClosed bool) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.isPortClosed = isClosed
+func (r *ReadinessReporter) setPortClosed(isClosed bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.isPortClosed = isClosed
 }
 
-func (s *Supervisor) stopping() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.isStopping = true
+func (r *ReadinessReporter) reportStopping() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.isStopping = true
 }

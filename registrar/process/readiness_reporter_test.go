@@ -26,8 +26,8 @@ func TestStartTimeoutIsExtendedOnlyWhileAHoldIsPending(t *testing.T) {
 		{rejected(true), "shop 2 is rejected", true},
 	} {
 		var messages []string
-		s := &Supervisor{Notify: func(m string) { messages = append(messages, m) }, Log: func(string) {}}
-		s.waiting(c.reason)
+		r := &ReadinessReporter{Notify: func(m string) { messages = append(messages, m) }, Log: func(string) {}}
+		r.reportWaiting(c.reason)
 		isExtended := slices.Contains(messages, systemd.ExtendTimeout(startExtension))
 		if !strings.Contains(messages[0], c.status) || isExtended != c.isExtended {
 			t.Errorf("%v: got %q, want %q and an extension: %t", c.reason, messages, c.status, c.isExtended)
@@ -48,33 +48,33 @@ func rejected(isPending bool) error {
 
 func TestEachChangeOfAHoldIsLoggedOnce(t *testing.T) {
 	var lines []string
-	s := &Supervisor{Notify: func(string) {}, Log: func(line string) { lines = append(lines, line) }}
+	r := &ReadinessReporter{Notify: func(string) {}, Log: func(line string) { lines = append(lines, line) }}
 	for _, reason := range []error{canaryAfter(time.Second), canaryAfter(time.Minute), rejected(false), rejected(false)} {
-		s.waiting(reason)
+		r.reportWaiting(reason)
 	}
-	s.started()
-	s.waiting(rejected(false))
+	r.reportStarted()
+	r.reportWaiting(rejected(false))
 	if len(lines) != 3 {
 		t.Errorf("got %q, want one line each for the canary, the rejection and the end of the hold", lines)
 	}
 }
 
 func TestReadinessProbe(t *testing.T) {
-	s := &Supervisor{Notify: func(string) {}, Log: func(string) {}}
+	r := &ReadinessReporter{Notify: func(string) {}, Log: func(string) {}}
 	for _, step := range []struct {
 		name   string
 		do     func()
 		status int
 	}{
-		{"held", func() { s.waiting(canaryAfter(0)) }, http.StatusServiceUnavailable},
-		{"started", s.started, http.StatusOK},
-		{"port closed", func() { s.setPortClosed(true) }, http.StatusServiceUnavailable},
-		{"port open again", func() { s.setPortClosed(false) }, http.StatusOK},
-		{"stopping", s.stopping, http.StatusServiceUnavailable},
+		{"held", func() { r.reportWaiting(canaryAfter(0)) }, http.StatusServiceUnavailable},
+		{"started", r.reportStarted, http.StatusOK},
+		{"port closed", func() { r.setPortClosed(true) }, http.StatusServiceUnavailable},
+		{"port open again", func() { r.setPortClosed(false) }, http.StatusOK},
+		{"stopping", r.reportStopping, http.StatusServiceUnavailable},
 	} {
 		step.do()
 		response := httptest.NewRecorder()
-		s.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/", nil))
+		r.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/", nil))
 		if response.Code != step.status {
 			t.Errorf("%s: got %d, want %d", step.name, response.Code, step.status)
 		}
