@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -15,11 +16,13 @@ type HoldError struct {
 	Version string
 	State   registry.RolloutState // [registry.RolloutRunning] or [registry.RolloutRolledBack]
 
-	// Pending reports whether the hold is expected to end without an operator, so that a supervisor should
-	// keep waiting. That is so for the canary, and for a rejected version without a healthy baseline.
+	// Pending reports whether the instance can still become ready without an operator, so that a supervisor
+	// should keep waiting. That is so for a healthy instance of the canary, and for one of a rejected version
+	// while the baseline has none.
 	Pending bool
 
-	// Elapsed is how much of the rollout's Duration has passed. Both are 0 for a rejected version.
+	// Elapsed is how much of the rollout's Duration has passed. Both are 0 unless the instance is
+	// a healthy one of the canary.
 	Elapsed, Duration time.Duration
 
 	detail string
@@ -37,18 +40,27 @@ func (e *HoldError) Error() string {
 	return text + ": " + e.detail
 }
 
-// hold decides whether the rollouts of a service hold one instance. It changes only with evidence from
-// the registry.
+// holdState says what the last read has shown.
+type holdState int
+
+const (
+	mayBeHeld holdState = iota // nothing has been read, or the version has no rollout yet
+	held
+	notHeld
+)
+
+// hold decides whether the rollouts of a service hold one instance. Only evidence from the registry
+// changes its state.
 type hold struct {
-	reason     *HoldError // nil unless the instance is held
-	isRuledOut bool       // the last read has shown that no verdict has to be awaited
-	wasHeld    bool
+	state  holdState
+	reason *HoldError // of the latest hold; nil if the instance has never been held
 
 	// noBaselineSince is zero unless the version is rejected, and the baseline has no healthy instance.
 	noBaselineSince time.Time
 }
 
-func (h *hold) update(facts readinessFacts) {
+// update takes the result of a read. problem is why callers can't use the instance, or nil.
+func (h *hold) update(facts readinessFacts, problem error) {
 	r := facts.rollout
 	lacksBaseline := r != nil && r.State == registry.RolloutRolledBack && r.BaselineHealthy == 0
 	if !lacksBaseline {
@@ -57,43 +69,50 @@ func (h *hold) update(facts readinessFacts) {
 		h.noBaselineSince = time.Now()
 	}
 
-	startsInMaintenance := !h.wasHeld && facts.instance != nil && facts.instance.Maintenance.Enabled
-	isAccepted := r != nil && r.State.Accepted()
+	startsInMaintenance := h.reason == nil && facts.instance != nil && facts.instance.Maintenance.Enabled
 	isLastResort := lacksBaseline && time.Since(h.noBaselineSince) >= registry.RolloutGracePeriod
-	h.isRuledOut = !facts.hasRollouts || startsInMaintenance || isAccepted || isLastResort
-
-	h.reason = nil
-	if r != nil && !h.isRuledOut {
-		h.reason = newHoldError(r)
-		h.wasHeld = true
-	}
-}
-
-// withoutRegistry records that a read has failed, and returns the hold that therefore continues, or nil.
-func (h *hold) withoutRegistry() *HoldError {
-	h.noBaselineSince = time.Time{} // The baseline may be healthy again.
-	if h.reason == nil {
-		return nil
-	}
-	held := *h.reason
-	held.detail = "the rollout can't be read from the registry, so the hold continues"
-	return &held
-}
-
-func newHoldError(r *api.Rollout) *HoldError {
-	e := &HoldError{Service: r.Service, Version: r.Version, State: r.State}
 	switch {
+	case !facts.hasRollouts, startsInMaintenance, isLastResort:
+		h.state = notHeld
+	case r == nil:
+		h.state = mayBeHeld
+	case r.State.Accepted():
+		h.state = notHeld
+	default:
+		h.state = held
+		h.reason = newHoldError(r, problem)
+	}
+}
+
+// readFailed takes the error of a read. A hold continues.
+func (h *hold) readFailed(err error) {
+	h.noBaselineSince = time.Time{} // The baseline may be healthy again.
+	if h.state != held {
+		return
+	}
+	reason := *h.reason // The application may still use the previous one.
+	reason.detail = "the registry does not respond, so the hold continues"
+	if apiclient.IsCredentialError(err) {
+		reason.Pending = false
+		reason.detail = "the rollout can't be read: " + err.Error()
+	}
+	h.reason = &reason
+}
+
+func newHoldError(r *api.Rollout, problem error) *HoldError {
+	e := &HoldError{Service: r.Service, Version: r.Version, State: r.State, detail: r.Message}
+	switch {
+	case r.Progress != nil && problem != nil:
+		// The rollout pauses if the baseline fails too. So waiting could keep a stuck process forever.
+		e.detail = problem.Error()
 	case r.Progress != nil:
 		e.Pending = true
 		e.Elapsed = time.Duration(r.Progress.Elapsed)
 		e.Duration = time.Duration(r.Progress.Duration)
 		e.detail = r.Warning
-	case r.BaselineHealthy == 0:
+	case r.BaselineHealthy == 0 && problem == nil:
 		e.Pending = true
-		e.detail = fmt.Sprintf("%s; no accepted version is healthy, so the hold ends within %s",
-			r.Message, registry.RolloutGracePeriod)
-	default:
-		e.detail = r.Message
+		e.detail += "; no accepted version is healthy, so the hold ends within " + registry.RolloutGracePeriod.String()
 	}
 	return e
 }

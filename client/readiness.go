@@ -40,12 +40,14 @@ var (
 //   - One that has been ready before. Later calls of AwaitReady return at once.
 //
 // If the registry is down for 5 s, AwaitReady also returns nil, because callers may still know the instance
-// from their caches. But an outage never ends a hold, and wrong credentials are no outage.
+// from their caches. But an outage never ends a hold, or the wait of a registered instance whose rollout could
+// not be read yet. Wrong credentials are no outage.
 //
-// Unless onWait is nil, it is called about once a second with the reason why the instance is not ready,
-// which is a [*HoldError] during a hold. It runs in the goroutine of the caller. AwaitReady does not give up
-// on a rejected version, because an operator can still promote it. It returns an error only if ctx ends, or
-// if the registration or the client is closed.
+// Unless onWait is nil, it is called after each poll, at least every 4 s, with the reason why the instance is not
+// ready, which is a [*HoldError] during a hold. It runs in the goroutine of the caller.
+//
+// AwaitReady does not give up on a rejected version, because an operator can still promote it. It returns an error
+// only if ctx ends, or if the registration or the client is closed.
 func (r *Registration) AwaitReady(ctx context.Context, onWait func(reason error)) error {
 	ctx, release := r.owner.group.untilClosed(ctx)
 	defer release()
@@ -88,28 +90,26 @@ func (w *readinessWait) check(ctx context.Context) error {
 	facts, err := w.read(ctx, &own)
 	isDown := w.outage.Observe(err)
 	if err != nil {
-		if held := w.hold.withoutRegistry(); held != nil {
-			return held
-		}
-		// Without a read that says otherwise, the registration itself may have started a rollout.
-		if isDown && (w.hold.isRuledOut || !hasVersion(&own)) {
-			return nil
-		}
-		return err
+		w.hold.readFailed(err)
+	} else {
+		err = facts.problem(&own)
+		w.hold.update(facts, err)
 	}
 
-	w.hold.update(facts)
-	if w.hold.reason != nil {
+	// The registration may have started a rollout. So an outage completes the start only if the instance has
+	// no version, or if a read has shown that it is not held.
+	isFree := w.hold.state == notHeld || !hasVersion(&own)
+	switch {
+	case w.hold.state == held:
 		return w.hold.reason
-	}
-	if err := facts.problem(&own); err != nil {
+	case isFree && (err == nil || isDown):
+		return nil
+	case err != nil:
 		return err
-	}
-	if !w.hold.isRuledOut {
-		// The instance has left discovery between the reads, or its rejected version has just been forgotten.
+	default:
+		// The instance has left discovery between the reads, or its version was retried during its maintenance.
 		return fmt.Errorf("the rollout of version %s has not started yet", own.Version())
 	}
-	return nil
 }
 
 // checkUnregistered is [readinessWait.check] before the first registration has succeeded.

@@ -43,7 +43,8 @@ func (w *readinessWait) read(ctx context.Context, own *registry.Instance) (facts
 		}
 	}
 
-	if !own.Identity {
+	isHealthy := facts.instance != nil && facts.instance.Status == registry.Healthy
+	if isHealthy && !own.Identity {
 		response, err := apiclient.Do(ctx, w.calls, apiclient.GetPolicy(own.Service, apiclient.Query{}))
 		if err != nil && !errors.Is(err, registry.ErrPolicyNotFound) {
 			return facts, err

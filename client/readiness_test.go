@@ -241,12 +241,36 @@ func TestOutageCompletesAStartThatCannotBeHeld(t *testing.T) {
 	})
 }
 
+func refuseToken(w http.ResponseWriter, _ *http.Request) bool {
+	problem(w, api.CodeUnauthorized)
+	return true
+}
+
+// Otherwise systemd would extend the start forever.
+func TestHoldThatCannotEndByItselfIsNotPending(t *testing.T) {
+	for name, disturb := range map[string]func(*holdTest){
+		"revoked token": func(h *holdTest) { h.node.intercept(refuseToken) },
+		"neither side is healthy": func(h *holdTest) {
+			h.cluster.remove("payments", "old")
+			if err := h.registration.Report(h.Context(), registry.Unhealthy, "stuck"); err != nil {
+				h.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			runHoldTest(t, func(h *holdTest) {
+				h.start()
+				h.wantHeld(time.Second, registry.RolloutRunning, true)
+				disturb(h)
+				h.wantHeld(5*time.Minute, registry.RolloutRunning, false)
+			})
+		})
+	}
+}
+
 func TestWrongTokenDoesNotCompleteAStart(t *testing.T) {
 	runHoldTest(t, func(h *holdTest) {
-		h.node.intercept(func(w http.ResponseWriter, _ *http.Request) bool {
-			problem(w, api.CodeUnauthorized)
-			return true
-		})
+		h.node.intercept(refuseToken)
 		h.start()
 		if reason := h.wantWaiting(time.Minute); !errors.Is(reason, ErrUnauthorized) {
 			h.Errorf("the reason is %v, want ErrUnauthorized", reason)

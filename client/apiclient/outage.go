@@ -11,8 +11,8 @@ type OutageDetector struct {
 	failingSince time.Time // zero if the registry has responded to the last request
 }
 
-// Observe takes the result of a request, and reports whether the registry is down. Wrong credentials
-// are no outage, because they do not pass by themselves.
+// Observe takes the result of a request, and reports whether the registry is down. Credential errors
+// do not count, because waiting does not fix them.
 func (d *OutageDetector) Observe(err error) (isDown bool) {
 	switch {
 	case err == nil, IsCredentialError(err):

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 // awaitReady completes the start when the registration is ready. A rolling restart then stops the next instance.
@@ -14,15 +15,20 @@ func (k *keeper) awaitReady(ctx context.Context) {
 	if k.Readiness.hasStarted() {
 		return // A process that was ready once is never held.
 	}
+	if k.wasHeld {
+		// The address has changed during a hold. Without a registration, AwaitReady would end it in an outage.
+		for !k.isRegistered() && concurrent.Sleep(ctx, startInterval) {
+		}
+	}
 	start := time.Now()
 	isLogged := false
 	err := k.registration.AwaitReady(ctx, func(reason error) {
 		k.Readiness.reportWaiting(reason)
 
-		// The supervisor logs a hold, and Observe a registration that fails.
+		// The reporter logs a hold, and Observe a registration that fails.
 		_, isHeld := errors.AsType[*client.HoldError](reason)
-		isRegistered := !k.registration.Status().LastHeartbeat.IsZero()
-		if isRegistered && !isHeld && !isLogged && time.Since(start) >= slowStart {
+		k.wasHeld = k.wasHeld || isHeld
+		if k.isRegistered() && !isHeld && !isLogged && time.Since(start) >= slowStart {
 			isLogged = true
 			k.OnError(fmt.Errorf("not ready for calls yet: %w; see 'muster why %s'", reason, k.Instance.Service))
 		}
@@ -32,10 +38,13 @@ func (k *keeper) awaitReady(ctx context.Context) {
 	}
 }
 
+// isRegistered reports whether the current registration has succeeded at least once.
+func (k *keeper) isRegistered() bool { return !k.registration.Status().LastHeartbeat.IsZero() }
+
 // completeStartIfOutage takes the result of a request that comes before the registration. While the registry is
 // down, waiting would only make systemd kill an application that its callers still know.
 func (k *keeper) completeStartIfOutage(ctx context.Context, err error) {
-	if ctx.Err() == nil && k.outage.Observe(err) {
+	if ctx.Err() == nil && !k.wasHeld && k.outage.Observe(err) {
 		k.Readiness.reportStarted()
 	}
 }

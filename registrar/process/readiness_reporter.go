@@ -16,7 +16,7 @@ import (
 // time between two reports of the hold, also on a busy machine. It delays the failure of a bad start.
 const startExtension = 20 * time.Second
 
-// ReadinessReporter reports the readiness of the application to the program that has started muster run: to systemd
+// ReadinessReporter reports the readiness of the application to the supervisor of muster run: to systemd
 // with messages, and to others as an [http.Handler]. It is safe for concurrent use.
 type ReadinessReporter struct {
 	Notify func(message string) // delivers a message of the protocol sd_notify(3)

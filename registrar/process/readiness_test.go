@@ -45,3 +45,38 @@ func TestInstanceThatCallersSkipIsNotReady(t *testing.T) {
 	f.server.SetPolicy(registry.Policy{Service: "web", Access: &registry.Access{}})
 	f.awaitReady()
 }
+
+func TestOutageAfterAnAddressChangeDoesNotEndAHold(t *testing.T) {
+	if testing.Short() {
+		t.Skip("an outage takes 5 s")
+	}
+	t.Parallel()
+	f := newFixture(t)
+	f.OnError = func(err error) { t.Log(err) }
+	f.server.Register(registry.Instance{Service: "web", ID: "old", Address: "127.0.0.1", Port: 2})
+	f.server.SetPolicy(registry.Policy{Service: "web", AutoRollout: new(registry.Duration(time.Hour))})
+	f.Instance.Metadata = map[string]string{"version": "2"}
+
+	isHeld := make(chan struct{}, 1)
+	f.Readiness.Log = func(string) { concurrent.Notify(isHeld) }
+	f.WatchAddress = func(ctx context.Context, _ string) (string, error) {
+		concurrent.Receive(ctx, isHeld)
+		return "127.0.0.2", ctx.Err()
+	}
+	isDown := make(chan struct{})
+	f.CheckForwarder = func(_ context.Context, address string) error {
+		if address == "127.0.0.2" {
+			f.server.Stop()
+			close(isDown)
+		}
+		return nil
+	}
+	defer concurrent.Start(t.Context(), func(ctx context.Context) { KeepRegistered(ctx, f.Config) })()
+
+	<-isDown
+	select {
+	case <-f.ready:
+		t.Error("the outage has ended the hold")
+	case <-time.After(10 * time.Second):
+	}
+}

@@ -127,6 +127,7 @@ type keeper struct {
 	outage       apiclient.OutageDetector
 	predecessor  *predecessor         // nil unless the instance was taken from an application that still listened
 	registration *client.Registration // nil until the instance may be registered
+	wasHeld      bool                 // a rollout has held an instance of this process, so no outage completes the start
 	hasMoved     bool                 // an earlier registration has ended because the address changed
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 const (
@@ -170,7 +171,7 @@ func rejectedInstances(p *registry.Policy, instances []*registry.Instance) (prob
 		switch {
 		case !p.Rollouts.IsRejected(i.Version()):
 			hasAlternative = hasAlternative || i.Discoverable()
-		case !i.Expired && !i.Maintenance.Enabled:
+		case !i.Expired && !i.Maintenance.Enabled && sitecopy.Site(i.ID) == "":
 			version = i.Version()
 			names = append(names, fmt.Sprintf("%s (version %s)", i.ID, version))
 		}

@@ -248,7 +248,7 @@ func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.
 	return tracers, stop
 }
 
-// newReadinessReporter returns the supervisor of the application. It notifies systemd only if the unit waits for that.
+// newReadinessReporter returns a reporter that logs to stderr, and notifies systemd if the unit waits for that.
 func newReadinessReporter(p *cli.Program) *process.ReadinessReporter {
 	socket := p.Getenv(notifySocket)
 	var warnOnce sync.Once

@@ -60,8 +60,8 @@ over only when COMMAND itself listens. The application runs even if no node can 
 The start is complete when the instance is healthy, or when the port is open and the registry is down. With automatic
 rollouts, an instance of a new version is also held until its verdict, so a deploy stops at a bad version; see
 'muster rollout enable --help'. Under systemd with Type=notify, 'systemctl restart' waits for this. For other supervisors,
---ready-addr responds to HTTP requests with 503 until then, and with 200 afterwards while the port is open. Use it for
-a readiness probe only: a liveness probe would kill the canary.
+--ready-addr responds to HTTP requests with 503 until then, and with 200 afterwards while the port is open. Use it only
+for an HTTP readiness probe: a TCP probe always passes, and a liveness probe would kill the canary.
 
 Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the
 time of --drain to confirm that. For callers that can't, such as Traefik and DNS, add --shutdown-delay. If the process
@@ -143,7 +143,7 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 		"time between the drain and the signal, for callers that can't confirm a drain, such as Traefik and DNS")
 	cli.AllowZero(settings, "shutdown-delay")
 	settings.StringVar(&r.readyAddr, "ready-addr", "",
-		"`address` for the readiness probe of Kubernetes, Nomad or Compose, such as :7390 (default none)")
+		"`address` for the HTTP readiness probe of Kubernetes, Nomad or Compose, such as :7390 (default none)")
 	settings.BoolVar(&r.withProxy, "proxy", false,
 		"run a proxy through which the application calls other services; --proxy-tcp implies it")
 	r.proxy.ChosenPorts = map[string]int{}
