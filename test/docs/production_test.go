@@ -138,7 +138,7 @@ func (team *team) wantOnlyVersion(version string) {
 	if strings.Count(links, version) != len(machines) {
 		team.t.Fatalf("the links point to\n%s\nwant %s", links, version)
 	}
-	team.await("muster discover shop -o json | grep -c '\"version\": \""+version+"\"'", "3")
+	team.await("muster discover shop --meta version="+version+" | cut -d ' ' -f 1", "ID app1 app2 app3")
 }
 
 // startsAfterApp1 tells when the shop has started on the machines that a bad version must not reach.
@@ -197,7 +197,7 @@ func (team *team) makeMistakes() {
 		"app1: uploading blog ... unexpected end of file ... exit status ...")
 	team.expect("ssh app1 ls /srv/blog", "")
 
-	team.expect(deploy+"blog"+withStatus, "... Failed to set up credentials ... and the service is stopped exit status 1")
+	team.expect(deploy+"blog"+withStatus, "... status=243/CREDENTIALS ... and the service is stopped exit status 1")
 	team.expect("ssh app1 systemctl is-enabled blog || true", "disabled")
 	team.must("ssh app1 systemctl reset-failed")
 }
