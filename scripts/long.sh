@@ -16,6 +16,7 @@ Tests:
   soak            run a secure cluster with services, rollouts and faults, and check that nothing grows: SOAK=90 minutes
   mesh            restart and kill instances and the registry, and count the failed calls of the SDK: INSTANCES=20
   releases        roll out good, failing and slow versions under load; kill the leader or all nodes in each step
+  recipes         run the recipes of the release guide at the default timeouts of Muster and of each tool; needs root
   rollouts        simulate the verdicts of muster rollout: ROLLOUTS=1000 in each scenario
   upgrade         upgrade three nodes one by one under load, from a Git revision: FROM=the latest release, or else HEAD
   health-checks   test health checks under faults, and measure their cost: CHECKS=300 seconds each, TARGETS=10000
@@ -65,6 +66,9 @@ soak)
 	;;
 releases)
 	MUSTER_ROLLOUTS=1 long_test test 1h -parallel 3 -run TestRollout ./mesh
+	;;
+recipes)
+	MUSTER_DEFAULT_TIMEOUTS=1 make recipes
 	;;
 rollouts)
 	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./node/rollout

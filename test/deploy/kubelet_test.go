@@ -36,9 +36,9 @@ type podObject struct {
 }
 
 type containerSpec struct {
-	Image string
-	Args  []string
-	Env   []struct {
+	Image         string
+	Command, Args []string
+	Env           []struct {
 		Name, Value string
 		ValueFrom   struct{ FieldRef struct{ FieldPath string } }
 	}
@@ -82,7 +82,7 @@ func (v volumeSpec) isServiceAccount() bool { return strings.HasPrefix(v.Name, "
 
 func seconds(n int) time.Duration { return time.Duration(n) * time.Second }
 
-// kubelet runs the pods of all machines, each with a new address. It has only one image, and restarts no container.
+// kubelet runs the pods of all machines, each with a new address. A pod whose image it lacks stays pending.
 type kubelet struct {
 	*kubernetes
 	t      *testing.T
@@ -91,24 +91,45 @@ type kubelet struct {
 	dir    string
 	log    testutil.LogBuffer
 
-	mu   sync.Mutex
-	pods map[string]*pod // the latest with each namespace/name
+	mu     sync.Mutex
+	pods   map[string]*pod // the latest with each namespace/name
+	images map[string]podImage
 }
+
+// podImage is what an image has in addition to muster.
+type podImage struct {
+	files []mount
+	env   []string
+
+	// restarts says whether a container that has exited is started again. The tests of the chart need a node that they
+	// have killed to stay down.
+	restarts bool
+}
+
+// A kubelet restarts a container at once, and then with a backoff that doubles.
+const (
+	firstBackoff = 10 * time.Second
+	maxBackoff   = 5 * time.Minute
+)
 
 type pod struct {
 	podObject
 	containerSpec
 	*container
 	*process
+	image   podImage
 	deleted chan struct{}
 	secrets map[string]string // the files of the projected volume
+
+	exitedAt time.Time // zero while the container runs
+	backoff  time.Duration
 }
 
 func startKubelet(t *testing.T, cluster *kubernetes) *kubelet {
 	t.Helper()
 	k := &kubelet{
 		kubernetes: cluster, t: t, bridge: testcluster.NewBridge(t, "pods", "10.79.0."), binary: testcluster.Binary(t),
-		dir: t.TempDir(), pods: map[string]*pod{},
+		dir: t.TempDir(), pods: map[string]*pod{}, images: map[string]podImage{image: {}},
 	}
 	cluster.serveNames(t, k.bridge.Address)
 	portForward(t, apiServerForPods+":443", func() string { return apiServerAddress })
@@ -131,8 +152,10 @@ func (k *kubelet) watchPods(ctx context.Context) {
 		k.report(ctx, k.api.get(ctx, apiServer+"/api/v1/pods", &list))
 		for _, object := range list.Items {
 			uid := object.Metadata.UID
-			if markDeleted[uid] == nil && object.Spec.NodeName != "" && object.Spec.Containers[0].Image == image {
-				p := &pod{podObject: object, containerSpec: object.Spec.Containers[0], deleted: make(chan struct{})}
+			spec := object.Spec.Containers[0]
+			content, hasImage := k.image(spec.Image)
+			if markDeleted[uid] == nil && object.Spec.NodeName != "" && hasImage {
+				p := &pod{podObject: object, containerSpec: spec, image: content, deleted: make(chan struct{})}
 				markDeleted[uid] = sync.OnceFunc(func() { close(p.deleted) })
 				running.Go(func() { k.report(ctx, k.runPod(ctx, p)) })
 			}
@@ -141,6 +164,19 @@ func (k *kubelet) watchPods(ctx context.Context) {
 			}
 		}
 	})
+}
+
+func (k *kubelet) addImage(name string, content podImage) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.images[name] = content
+}
+
+func (k *kubelet) image(name string) (content podImage, ok bool) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	content, ok = k.images[name]
+	return content, ok
 }
 
 func (k *kubelet) report(ctx context.Context, err error) {
@@ -166,7 +202,7 @@ func (k *kubelet) runPod(ctx context.Context, p *pod) error {
 	if err := k.startContainer(ctx, p, link); err != nil {
 		return err
 	}
-	defer p.kill()
+	defer func() { p.kill() }() // A restart replaces the process.
 	k.mu.Lock()
 	k.pods[p.Metadata.Namespace+"/"+p.Metadata.Name] = p
 	k.mu.Unlock()
@@ -191,11 +227,11 @@ func (k *kubelet) runPod(ctx context.Context, p *pod) error {
 func (k *kubelet) startContainer(ctx context.Context, p *pod, link testcluster.Link) (err error) {
 	user := p.Spec.SecurityContext
 	p.container = &container{
-		link: link, hostname: p.Spec.Hostname, dir: filepath.Join(k.dir, p.Metadata.UID),
+		link: link, hostname: cmp.Or(p.Spec.Hostname, p.Metadata.Name), dir: filepath.Join(k.dir, p.Metadata.UID),
 		resolvConf: fmt.Sprintf(
 			"nameserver %s\nsearch %s.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n",
 			k.bridge.Address, p.Metadata.Namespace),
-		mounts:   []mount{{k.binary, imageEntryPoint, true}},
+		mounts:   append([]mount{{k.binary, imageEntryPoint, true}}, p.image.files...),
 		readOnly: p.SecurityContext.ReadOnlyRootFilesystem,
 		user:     syscall.Credential{Uid: user.RunAsUser, Gid: user.RunAsGroup, Groups: []uint32{user.FSGroup}},
 	}
@@ -210,6 +246,7 @@ func (k *kubelet) startContainer(ctx context.Context, p *pod, link testcluster.L
 	}
 
 	p.env = []string{"KUBERNETES_SERVICE_HOST=" + apiServerForPods, "KUBERNETES_SERVICE_PORT=443"}
+	p.env = append(p.env, p.image.env...)
 	fields := map[string]string{"metadata.name": p.Metadata.Name, "status.podIP": link.Address}
 	var references []string
 	expand := func(text string) string { return strings.NewReplacer(references...).Replace(text) }
@@ -219,6 +256,10 @@ func (k *kubelet) startContainer(ctx context.Context, p *pod, link testcluster.L
 		references = append(references, "$("+variable.Name+")", value)
 	}
 	line := []string{imageEntryPoint}
+	if len(p.Command) > 0 {
+		line = slices.Clone(p.Command)
+		line[0] = filepath.Join(filepath.Dir(imageEntryPoint), line[0])
+	}
 	for _, arg := range p.Args {
 		line = append(line, expand(arg))
 	}
@@ -294,6 +335,7 @@ func (k *kubelet) watchContainer(ctx context.Context, p *pod) {
 		switch {
 		case !p.running():
 			readiness.passing = false
+			k.report(ctx, k.restartIfDue(p))
 		case !startup.passing:
 			k.report(ctx, startup.runIfDue(ctx, p))
 		default:
@@ -315,6 +357,18 @@ func (k *kubelet) watchContainer(ctx context.Context, p *pod) {
 			}
 		}
 	})
+}
+
+func (k *kubelet) restartIfDue(p *pod) (err error) {
+	if p.exitedAt.IsZero() {
+		p.exitedAt = time.Now()
+	}
+	if !p.image.restarts || time.Since(p.exitedAt) < p.backoff {
+		return nil
+	}
+	p.exitedAt, p.backoff = time.Time{}, min(max(2*p.backoff, firstBackoff), maxBackoff)
+	p.process, err = p.container.start(&k.log, p.command.Args...)
+	return err
 }
 
 type prober struct {

@@ -117,6 +117,14 @@ func (s *shell) run(t *testing.T, script string) string {
 	return output
 }
 
+// write creates a file and its directories.
+func (s *shell) write(t *testing.T, name, content string) {
+	t.Helper()
+	path := filepath.Join(s.dir, name)
+	must(t, os.MkdirAll(filepath.Dir(path), 0o755))
+	must(t, os.WriteFile(path, []byte(content), 0o644))
+}
+
 // wantError fails the test unless a script fails with an error that contains a string.
 func (s *shell) wantError(t *testing.T, script, want string) {
 	t.Helper()
@@ -161,13 +169,19 @@ func (s *shell) start(t *testing.T, line string) *daemon {
 // guide returns the first block of shell commands after a heading in the guide for Kubernetes.
 func guide(t *testing.T, heading string) string {
 	t.Helper()
-	text, err := os.ReadFile("../../docs/guides/kubernetes.md")
+	return codeBlock(t, "kubernetes.md", heading, "sh")
+}
+
+// codeBlock returns the first block in a language after a heading of a guide.
+func codeBlock(t *testing.T, file, heading, language string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../docs/guides/" + file)
 	must(t, err)
 	_, section, _ := strings.Cut(string(text), "# "+heading+"\n")
-	_, block, _ := strings.Cut(section, "```sh\n")
-	commands, _, found := strings.Cut(block, "```")
+	_, block, _ := strings.Cut(section, "```"+language+"\n")
+	code, _, found := strings.Cut(block, "```")
 	if !found {
-		t.Fatalf("the guide has no commands under %q", heading)
+		t.Fatalf("%s has no block of %s under %q", file, language, heading)
 	}
-	return commands
+	return code
 }
