@@ -9,6 +9,7 @@ set -euo pipefail
 cd "$(dirname "$0")"
 machines=${MACHINES:-app1 app2 app3}
 service=${1:?usage: ./deploy.sh SERVICE [VERSION]}
+service=${service%/}
 version=${2:-}
 
 # upload runs on a machine. The directory of a version appears only when it is complete.
@@ -21,7 +22,7 @@ upload() {
 	mv -T "$partial" "/srv/$service/$version"
 }
 
-# restart_with VERSION runs on a machine.
+# restart_with VERSION runs on a machine. `systemctl enable` also reloads the unit.
 restart_with() {
 	ln -sfn "$1" current && cp "current/$service.service" /etc/systemd/system/ && systemctl -q enable "$service" && sync -f . &&
 		systemctl restart "$service" 2>/dev/null
@@ -30,7 +31,10 @@ restart_with() {
 # activate runs on a machine, and finishes even if the connection is lost. The link `good` names the last version that became ready.
 activate() {
 	cd "/srv/$service"
-	[[ -d $version ]] || { echo "$HOSTNAME has no version $version of $service, only: $(ls -dt -- [0-9a-f]???????)" && exit 1; }
+	if [[ ! -d $version || -L $version ]]; then
+		echo "$HOSTNAME has no version $version of $service, only:" && ls -dgot -- [0-9a-f]???????
+		exit 1
+	fi
 	exec 9>.lock
 	flock -n 9 || { echo "$HOSTNAME: waiting for another deploy" && flock 9; }
 	start=$(date '+%F %T.%6N')
