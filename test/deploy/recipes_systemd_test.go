@@ -127,15 +127,19 @@ func (m machines) wantStatus(t *testing.T, unit, want string) (check func()) {
 // singleMachine runs two versions side by side with a template unit.
 type singleMachine struct{ machines }
 
+// singleMachineName is not the machine on which the other recipes hold their canaries. This recipe enables a unit,
+// which reloads systemd, and systemd then forgets that a start timeout was extended.
+const singleMachineName = "app3"
+
 func (m singleMachine) install(t *testing.T, s *service) {
 	t.Helper()
-	m.upload(t, s, machineNames[0], s.name+"@.service", s.fromGuide(t, "A single machine", "ini", upgrade))
-	m.run(t, onMachine(machineNames[0], "systemctl start "+s.name+"@"+oldVersion))
+	m.upload(t, s, singleMachineName, s.name+"@.service", s.fromGuide(t, "A single machine", "ini", upgrade))
+	m.run(t, onMachine(singleMachineName, "systemctl start "+s.name+"@"+oldVersion))
 }
 
 func (m singleMachine) deploy(t *testing.T, s *service, c change) error {
 	t.Helper()
-	return m.runRecipe(t, onMachine(machineNames[0], s.fromGuide(t, "A single machine", "sh", c)))
+	return m.runRecipe(t, onMachine(singleMachineName, s.fromGuide(t, "A single machine", "sh", c)))
 }
 
 // ansible runs a playbook for the units of [systemdLoop].
