@@ -28,7 +28,7 @@ const (
 
 // nodeSettings has no bootstrap-expect, because nodes that have lost their disks could then form a
 // second cluster.
-const nodeSettings = `# Settings of the node that muster.service runs. The keys are the flags that 'muster server --help' lists.
+const nodeSettings = `# Settings of the node. The keys are the flags that 'muster server --help' lists.
 node-id: %q
 data-dir: /var/lib/muster
 tls-dir: /etc/muster
