@@ -28,6 +28,9 @@ const (
 	registryPort = "7300"
 	firstPort    = 8001 // of a service
 
+	// startInterval spreads the starts of the tools, which would overload a small machine.
+	startInterval = time.Second
+
 	// deployTimeout is above the longest default deadline of a tool, with the time to restore the old version.
 	deployTimeout = 20 * time.Minute
 )
@@ -114,12 +117,13 @@ func TestRecipes(t *testing.T) {
 	fmt.Print(table)
 }
 
-// runForAll runs a subtest for all services at once, and reports whether it has passed.
+// runForAll runs a subtest for each service concurrently, and reports whether it has passed.
 func runForAll(t *testing.T, name string, services []*service, f func(*service, *testing.T)) bool {
 	return t.Run(name, func(t *testing.T) {
 		var running sync.WaitGroup // Parallel subtests would wait for each other on a machine with few CPUs.
 		for _, s := range services {
 			running.Go(func() { t.Run(s.name, func(t *testing.T) { f(s, t) }) })
+			time.Sleep(startInterval)
 		}
 		running.Wait()
 	})
@@ -143,7 +147,8 @@ func startFleet(t *testing.T) *fleet {
 
 	builder := &shell{env: append(os.Environ(), "CGO_ENABLED=0")}
 	builder.run(t, "go build -ldflags=-s -buildvcs=false -o "+f.dir+"/payments ./payments")
-	proxy := f.start(t, "muster proxy --listen "+f.proxy)
+	// Linux can share the CPUs by session. In that of the test, the proxy would compete with all tools for one share.
+	proxy := f.start(t, "setsid muster proxy --listen "+f.proxy)
 	await(t, func() error { return wantText(proxy.output.String(), "the proxy is ready") })
 	return f
 }
@@ -307,7 +312,7 @@ func (s *shell) runRecipe(t *testing.T, script string) error {
 	ctx, cancel := context.WithTimeout(t.Context(), deployTimeout)
 	defer cancel()
 	var output strings.Builder
-	// Thirty tools start at once. With the usual priority, they would starve the proxy.
+	// The tools must not take the CPUs from the load and the applications.
 	err := s.execute(ctx, "renice -n 19 $$ >/dev/null\n"+script, &output, &output)
 	if ctx.Err() != nil {
 		t.Fatalf("the tool has reported nothing:\n%s", &output)
