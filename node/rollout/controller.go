@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"sync"
 	"time"
+	"time"
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/concurrent"
@@ -57,24 +58,27 @@ func NewController(config Config) *Controller {
 func (c *Controller) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
+	var lastTerm uint64
 	for concurrent.SleepAligned(ctx, pollInterval) {
 		term := c.config.LeaderTerm()
 		if term == 0 {
 			continue
 		}
+		isNewLeader := term != lastTerm
+		lastTerm = term
 		for p := range c.config.State().Policies() {
 			if p.Rollouts.Running() == nil {
 				continue
 			}
-			if r := c.addRun(p, term); r != nil {
+			if r := c.addRun(p, term, isNewLeader); r != nil {
 				running.Go(func() { c.lead(ctx, r) })
 			}
 		}
 	}
 }
 
-// addRun returns nil if the rollout has a run already.
-func (c *Controller) addRun(p *registry.Policy, term uint64) *run {
+// addRun returns nil if the rollout has a run already. isInherited says that an earlier leader has started it.
+func (c *Controller) addRun(p *registry.Policy, term uint64, isInherited bool) *run {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r := c.runs[p.Service]; r != nil && r.isFor(p, term) {
@@ -82,6 +86,9 @@ func (c *Controller) addRun(p *registry.Policy, term uint64) *run {
 	}
 	canary := p.Rollouts.Running()
 	r := &run{service: p.Service, version: canary.Version, id: canary.ID, term: term, crashes: newCrashDetector()}
+	if isInherited {
+		r.crashes.onlyExitsUntil = time.Now().Add(registry.RolloutGracePeriod)
+	}
 	c.runs[p.Service] = r
 	return r
 }

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"strings"
+	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
@@ -89,6 +90,11 @@ const maxDeregistered = 10_000
 type crashDetector struct {
 	crashed      map[string]bool   // the versions with a crash since the last call of take
 	deregistered map[string]string // the last versions of the instances that were deregistered, by ID
+
+	// Before onlyExitsUntil, only an exit that a process reports is a crash. The fault that has brought a new
+	// leader, such as a power cut, may have ended instances too. Which of them the leader notices depends on
+	// the order in which the machines boot, and says nothing about the versions.
+	onlyExitsUntil time.Time
 }
 
 func newCrashDetector() crashDetector {
@@ -112,6 +118,10 @@ func (d *crashDetector) isCrash(c operation.Change) bool {
 	if alreadyCounted || c.Old.Maintenance.Enabled {
 		return false
 	}
+	deregister, _ := c.Op.(operation.Deregister)
+	if time.Now().Before(d.onlyExitsUntil) {
+		return deregister.Exit != nil
+	}
 	if c.New != nil {
 		turnedUnhealthy := c.Old.Status == registry.Healthy && c.New.Status == registry.Unhealthy
 		// The earlier process has ended without a deregistration, and before its lease.
@@ -119,7 +129,6 @@ func (d *crashDetector) isCrash(c operation.Change) bool {
 		return turnedUnhealthy || restarted
 	}
 
-	deregister, _ := c.Op.(operation.Deregister)
 	if deregister.Exit != nil || deregister.RegistrationID != "" {
 		return deregister.Exit != nil // A process that deregisters its own instance says whether it has crashed.
 	}

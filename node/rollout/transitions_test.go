@@ -55,6 +55,33 @@ func TestTransitions(t *testing.T) {
 				c.t.Fatalf("the instance has the index %d, the rollout %d, and its verdict %d", i.CreateIndex, id, last)
 			}
 		},
+		"a canary whose machine boots last after a power cut has not crashed": func(c *cluster) {
+			c.register("2")
+			c.elect()
+			time.Sleep(10 * time.Second)
+			c.setHealth("2", registry.Unhealthy)
+			c.setHealth("2", registry.Healthy)
+			time.Sleep(2 * time.Minute)
+			c.want(first + "2:skipped/no_traffic")
+		},
+		"a new leader counts a reported exit at once": func(c *cluster) {
+			c.register("2")
+			c.elect()
+			time.Sleep(10 * time.Second)
+			c.crash("2")
+			c.register("2")
+			time.Sleep(2 * time.Minute)
+			c.want(first + "2:rolled_back/crashes")
+		},
+		"a new leader counts other crashes after the grace period": func(c *cluster) {
+			c.register("2")
+			c.elect()
+			time.Sleep(registry.RolloutGracePeriod + 10*time.Second)
+			c.setHealth("2", registry.Unhealthy)
+			c.setHealth("2", registry.Healthy)
+			time.Sleep(2 * time.Minute)
+			c.want(first + "2:rolled_back/crashes")
+		},
 		"the end of a host's maintenance starts a rollout": func(c *cluster) {
 			setMaintenance := func(enabled bool) {
 				change := fsm.HostMaintenanceChange{Host: "127.0.0.2", Enabled: enabled}
