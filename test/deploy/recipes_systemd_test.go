@@ -25,17 +25,19 @@ func bootMachines(t *testing.T) machines {
 	testutil.RequireTools(t, "apt-ftparchive", "mmdebstrap", "ssh", "ssh-keygen", "systemd-nspawn")
 	m := machines{newShell(t)}
 	bridge := testcluster.NewBridge(t, "machines", "10.80.0.")
-	sshConfig := fmt.Sprintf("User root\nIdentityFile %s/key\nStrictHostKeyChecking no\nUserKnownHostsFile /dev/null\n"+
-		"LogLevel ERROR\n", m.dir)
+	sshConfig := []string{
+		"User root", "IdentityFile " + m.dir + "/key", "StrictHostKeyChecking no", "UserKnownHostsFile /dev/null",
+		"LogLevel ERROR",
+	}
 	var networks []string
 	for _, name := range machineNames {
 		link, err := bridge.Attach()
 		must(t, err)
 		t.Cleanup(func() { must(t, link.Detach()) })
-		sshConfig += fmt.Sprintf("Host %s\nHostName %s\n", name, link.Address)
+		sshConfig = append(sshConfig, "Host "+name, "HostName "+link.Address)
 		networks = append(networks, name+"="+link.Namespace)
 	}
-	m.configureSSH(t, sshConfig)
+	m.configureSSH(t, strings.Join(sshConfig, "\n"))
 
 	m.write(t, "files/etc/muster/client.env", "MUSTER_ADDR="+bridge.Address+":"+registryPort+"\n")
 	if !useDefaultTimeouts() {

@@ -109,12 +109,11 @@ func TestRecipes(t *testing.T) {
 	}
 	runForAll(t, "deploy", services, (*service).test)
 
-	table := "| tool | deploy | failed GETs | failed POSTs | largest share | the tool reports |\n" +
-		"| --- | --- | --- | --- | --- | --- |\n"
+	fmt.Println("| tool | deploy | failed GETs | failed POSTs | largest share | the tool reports |")
+	fmt.Println("| --- | --- | --- | --- | --- | --- |")
 	for _, s := range services {
-		table += strings.Join(s.rows, "")
+		fmt.Print(strings.Join(s.rows, ""))
 	}
-	fmt.Print(table)
 }
 
 // runForAll runs a subtest for each service concurrently, and reports whether it has passed.

@@ -33,6 +33,7 @@ const (
 type application struct {
 	version, behavior, processID string
 	calls                        atomic.Int64
+	failed                       chan error // ends the process
 }
 
 func main() {
@@ -48,7 +49,7 @@ func run() error {
 	if err != nil {
 		return err
 	}
-	a := &application{processID: rand.Text()}
+	a := &application{processID: rand.Text(), failed: make(chan error, 1)}
 	a.version, a.behavior, _ = strings.Cut(string(release), " ")
 	if a.behavior == "exiting" {
 		return errors.New("this version exits at its start")
@@ -59,10 +60,9 @@ func run() error {
 	routes.Handle("/", a)
 	address := ":" + cmp.Or(os.Getenv("PORT"), "8000")
 	server := &http.Server{Addr: address, Handler: routes, ReadHeaderTimeout: time.Minute}
-	failed := make(chan error, 1)
-	go func() { failed <- server.ListenAndServe() }()
+	go func() { a.failed <- server.ListenAndServe() }()
 	select {
-	case err := <-failed:
+	case err := <-a.failed:
 		return err
 	case <-ctx.Done():
 		return server.Shutdown(context.Background())
@@ -76,7 +76,8 @@ func (a *application) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	case a.behavior == "slow":
 		time.Sleep(slowLatency)
 	case a.behavior == "crashing" && a.calls.Add(1) == callsUntilCrash:
-		log.Fatal("this version crashes under traffic")
+		a.failed <- errors.New("this version crashes under traffic")
+		select {} // The process exits without a response.
 	default:
 		time.Sleep(latency)
 	}
