@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"sync"
 	"time"
-	"time"
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/concurrent"
