@@ -322,6 +322,7 @@ func TestVerdicts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t)
+				time.Sleep(5 * time.Second) // Otherwise the leader takes the rollout for one of its predecessor.
 				seconds, warnings := test.run(c)
 				r := c.rollout("new")
 				if r.State != test.state || r.Reason.Code != test.code || seconds != test.seconds {
