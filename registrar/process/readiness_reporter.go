@@ -1,6 +1,7 @@
 package process
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -8,26 +9,35 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
 
-// startExtension is how far ahead systemd's start timeout is kept while a hold is pending. It must exceed the
-// time between two reports of the hold, also on a busy machine. It delays the failure of a bad start.
-const startExtension = 20 * time.Second
+const (
+	// startExtension is how far ahead systemd's start timeout is kept while a hold is pending. It must bridge
+	// the pauses of a busy machine, but it also delays the failure of a bad start.
+	startExtension = 20 * time.Second
+
+	// extensionInterval is shorter than a 'systemctl daemon-reload'. A reload makes systemd forget all extensions,
+	// and the start fails at once if its original timeout has passed. But systemd reads waiting messages before it
+	// runs its timers, so an extension that arrives during the reload saves the start.
+	extensionInterval = 20 * time.Millisecond
+)
 
 // ReadinessReporter reports the readiness of the application to the supervisor of muster run: to systemd
 // with messages, and to others as an [http.Handler]. It is safe for concurrent use.
 type ReadinessReporter struct {
-	Notify func(message string) // delivers a message of the protocol sd_notify(3)
+	Notify func(message string) // delivers a message of the protocol sd_notify(3); nil without systemd
 	Log    func(line string)    // gets each change of a hold
 
-	mu           sync.Mutex
-	isStarted    bool
-	isPortClosed bool
-	isStopping   bool
-	status       string // the last one that systemd has got
-	hold         string // the last one that was logged
+	mu            sync.Mutex
+	isStarted     bool
+	isPortClosed  bool
+	isStopping    bool
+	status        string // the last one that systemd has got
+	hold          string // the last one that was logged
+	stopExtending func() // nil unless the start timeout is being extended
 }
 
 // ServeHTTP responds with 200 once the start is complete, as long as the application's port is open and no stop
@@ -43,14 +53,15 @@ func (r *ReadinessReporter) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	fmt.Fprintln(w, "ready")
 }
 
-// reportWaiting reports why the start is not complete. During a hold, it must be called every few seconds.
+// reportWaiting reports why the start is not complete.
 func (r *ReadinessReporter) reportWaiting(reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.isStarted {
+	if r.isStarted || r.isStopping {
 		return
 	}
 	held, isHeld := errors.AsType[*client.HoldError](reason)
+	r.setExtending(isHeld && held.Pending)
 	if !isHeld {
 		r.setStatus("not ready: " + reason.Error())
 		return
@@ -67,8 +78,20 @@ func (r *ReadinessReporter) reportWaiting(reason error) {
 	} else {
 		r.setStatus("not ready: " + text)
 	}
-	if held.Pending {
-		r.Notify(systemd.ExtendTimeout(startExtension))
+}
+
+// setExtending starts or stops extending systemd's start timeout. The caller must hold r.mu.
+func (r *ReadinessReporter) setExtending(isWanted bool) {
+	switch {
+	case isWanted && r.stopExtending == nil && r.Notify != nil:
+		r.stopExtending = concurrent.Start(context.Background(), func(ctx context.Context) {
+			for concurrent.Sleep(ctx, extensionInterval) {
+				r.Notify(systemd.ExtendTimeout(startExtension))
+			}
+		})
+	case !isWanted && r.stopExtending != nil:
+		r.stopExtending()
+		r.stopExtending = nil
 	}
 }
 
@@ -81,9 +104,9 @@ func adviceFor(held *client.HoldError) string {
 		"'muster rollout retry %s %s'", held.Service, held.Version)
 }
 
-// setStatus needs r.mu.
+// setStatus sets the text of 'systemctl status'. The caller must hold r.mu.
 func (r *ReadinessReporter) setStatus(status string) {
-	if status != r.status {
+	if status != r.status && r.Notify != nil {
 		r.status = status
 		r.Notify(systemd.Status(status))
 	}
@@ -97,10 +120,13 @@ func (r *ReadinessReporter) reportStarted() {
 		return
 	}
 	r.isStarted = true
+	r.setExtending(false)
 	if r.hold != "" {
 		r.Log("ready: the hold has ended")
 	}
-	r.Notify(systemd.Ready)
+	if r.Notify != nil {
+		r.Notify(systemd.Ready)
+	}
 }
 
 func (r *ReadinessReporter) hasStarted() bool {
@@ -119,4 +145,5 @@ func (r *ReadinessReporter) reportStopping() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.isStopping = true
+	r.setExtending(false)
 }

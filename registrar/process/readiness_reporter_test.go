@@ -4,9 +4,9 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/client"
@@ -25,13 +25,26 @@ func TestStartTimeoutIsExtendedOnlyWhileAHoldIsPending(t *testing.T) {
 		{rejected(false), "'muster rollout retry shop 2'", false},
 		{rejected(true), "shop 2 is rejected", true},
 	} {
-		var messages []string
-		r := &ReadinessReporter{Notify: func(m string) { messages = append(messages, m) }, Log: func(string) {}}
-		r.reportWaiting(c.reason)
-		isExtended := slices.Contains(messages, systemd.ExtendTimeout(startExtension))
-		if !strings.Contains(messages[0], c.status) || isExtended != c.isExtended {
-			t.Errorf("%v: got %q, want %q and an extension: %t", c.reason, messages, c.status, c.isExtended)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			messages := make(chan string, 1000)
+			r := &ReadinessReporter{Notify: func(m string) { messages <- m }, Log: func(string) {}}
+			r.reportWaiting(c.reason)
+			if status := <-messages; !strings.Contains(status, c.status) {
+				t.Errorf("%v: got %q, want %q in it", c.reason, status, c.status)
+			}
+			time.Sleep(time.Second)
+			r.reportWaiting(rejected(false))
+			sent := len(messages)
+			if isExtended := sent > 1 && <-messages == systemd.ExtendTimeout(startExtension); isExtended != c.isExtended {
+				t.Errorf("%v: the start timeout is extended: %t, want %t", c.reason, isExtended, c.isExtended)
+			}
+
+			sent = len(messages)
+			time.Sleep(time.Second)
+			if len(messages) > sent {
+				t.Errorf("%v: the extensions continue after the rejection", c.reason)
+			}
+		})
 	}
 }
 
@@ -48,7 +61,7 @@ func rejected(isPending bool) error {
 
 func TestEachChangeOfAHoldIsLoggedOnce(t *testing.T) {
 	var lines []string
-	r := &ReadinessReporter{Notify: func(string) {}, Log: func(line string) { lines = append(lines, line) }}
+	r := &ReadinessReporter{Log: func(line string) { lines = append(lines, line) }}
 	for _, reason := range []error{canaryAfter(time.Second), canaryAfter(time.Minute), rejected(false), rejected(false)} {
 		r.reportWaiting(reason)
 	}
@@ -60,7 +73,7 @@ func TestEachChangeOfAHoldIsLoggedOnce(t *testing.T) {
 }
 
 func TestReadinessProbe(t *testing.T) {
-	r := &ReadinessReporter{Notify: func(string) {}, Log: func(string) {}}
+	r := &ReadinessReporter{Log: func(string) {}}
 	for _, step := range []struct {
 		name   string
 		do     func()

@@ -103,9 +103,22 @@ func (l systemdLoop) install(t *testing.T, s *service) {
 func (l systemdLoop) deploy(t *testing.T, s *service, c change) error {
 	t.Helper()
 	if c == upgrade && s.scenario.behavior == "good" {
+		defer l.keepReloading(t)()
 		defer l.wantStatus(t, s.name, s.name+" "+newVersion+" is the canary, and waits for its verdict")()
 	}
 	return l.runRecipe(t, s.fromGuide(t, "systemd", "sh", c))
+}
+
+// keepReloading reloads systemd on the first machine, as package upgrades and other deploys do. A reload makes systemd
+// forget the extensions of a start timeout.
+func (m machines) keepReloading(t *testing.T) (stop func()) {
+	return concurrent.Start(t.Context(), func(ctx context.Context) {
+		for concurrent.Sleep(ctx, 15*time.Second) {
+			if _, err := m.try(ctx, "ssh "+machineNames[0]+" systemctl daemon-reload"); err != nil && ctx.Err() == nil {
+				t.Error(err)
+			}
+		}
+	})
 }
 
 // wantStatus watches a unit on the first machine. The returned function fails the test unless systemctl status has
@@ -129,19 +142,15 @@ func (m machines) wantStatus(t *testing.T, unit, want string) (check func()) {
 // singleMachine runs two versions side by side with a template unit.
 type singleMachine struct{ machines }
 
-// singleMachineName is not the machine on which the other recipes hold their canaries. This recipe enables a unit,
-// which reloads systemd, and systemd then forgets that a start timeout was extended.
-const singleMachineName = "app3"
-
 func (m singleMachine) install(t *testing.T, s *service) {
 	t.Helper()
-	m.upload(t, s, singleMachineName, s.name+"@.service", s.fromGuide(t, "A single machine", "ini", upgrade))
-	m.run(t, onMachine(singleMachineName, "systemctl start "+s.name+"@"+oldVersion))
+	m.upload(t, s, machineNames[0], s.name+"@.service", s.fromGuide(t, "A single machine", "ini", upgrade))
+	m.run(t, onMachine(machineNames[0], "systemctl start "+s.name+"@"+oldVersion))
 }
 
 func (m singleMachine) deploy(t *testing.T, s *service, c change) error {
 	t.Helper()
-	return m.runRecipe(t, onMachine(singleMachineName, s.fromGuide(t, "A single machine", "sh", c)))
+	return m.runRecipe(t, onMachine(machineNames[0], s.fromGuide(t, "A single machine", "sh", c)))
 }
 
 // ansible runs a playbook for the units of [systemdLoop].

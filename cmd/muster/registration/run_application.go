@@ -250,16 +250,16 @@ func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.
 
 // newReadinessReporter returns a reporter that logs to stderr, and notifies systemd if the unit waits for that.
 func newReadinessReporter(p *cli.Program) *process.ReadinessReporter {
+	log := func(line string) { fmt.Fprintf(p.Stderr, "muster: %s\n", escape.Line(line)) }
 	socket := p.Getenv(notifySocket)
+	if socket == "" {
+		return &process.ReadinessReporter{Log: log}
+	}
 	var warnOnce sync.Once
 	notify := func(message string) {
-		if socket == "" {
-			return
-		}
 		if err := systemd.Notify(socket, message); err != nil {
-			warnOnce.Do(func() { fmt.Fprintf(p.Stderr, "muster: can't report the start to systemd: %s\n", err) })
+			warnOnce.Do(func() { log("can't report the start to systemd: " + err.Error()) })
 		}
 	}
-	log := func(line string) { fmt.Fprintf(p.Stderr, "muster: %s\n", escape.Line(line)) }
 	return &process.ReadinessReporter{Notify: notify, Log: log}
 }
