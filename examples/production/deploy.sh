@@ -22,6 +22,14 @@ upload() {
 	mv -T "$partial" "/srv/$service/$version"
 }
 
+# check_version runs on a machine.
+check_version() {
+	cd "/srv/$service"
+	[[ -d $version && ! -L $version ]] && exit
+	echo "$HOSTNAME has no version $version of $service, only:" && ls -dgot -- [0-9a-f]???????
+	exit 1
+}
+
 # restart_with VERSION runs on a machine. `systemctl enable` also reloads the unit.
 restart_with() {
 	ln -sfn "$1" current && cp "current/$service.service" /etc/systemd/system/ && systemctl -q enable "$service" && sync -f . &&
@@ -31,10 +39,6 @@ restart_with() {
 # activate runs on a machine, and finishes even if the connection is lost. The link `good` names the last version that became ready.
 activate() {
 	cd "/srv/$service"
-	if [[ ! -d $version || -L $version ]]; then
-		echo "$HOSTNAME has no version $version of $service, only:" && ls -dgot -- [0-9a-f]???????
-		exit 1
-	fi
 	exec 9>.lock
 	flock -n 9 || { echo "$HOSTNAME: waiting for another deploy" && flock 9; }
 	start=$(date '+%F %T.%6N')
@@ -49,14 +53,14 @@ activate() {
 	elif restart_with "$(readlink good)"; then
 		outcome="runs $(readlink good) again"
 	fi
-	printf '%s\n' "$log" "$status" "$HOSTNAME: $service $version has failed, and the service ${outcome:-could not be restored}"
+	printf '%s\n' "$log" "$status" "$HOSTNAME: $service $version has failed, and the service ${outcome:-is set back to $(readlink good), but has not started}"
 	exit 1
 }
 
 # on MACHINE COMMAND runs a command with the functions and variables above.
 on() {
 	ssh -o ConnectTimeout=10 -o ServerAliveInterval=5 "$1" \
-		"set -e; $(declare -p service version; declare -f upload restart_with activate); $2"
+		"set -e; $(declare -p service version; declare -f upload check_version restart_with activate); $2"
 }
 
 # The version is a checksum of the code and the unit, so one name never stands for two programs.
@@ -68,12 +72,18 @@ if [[ -z $version ]]; then
 	version=$(sha256sum <"$archive" | cut -c 1-8)
 fi
 
+# Restart nothing until all machines are up and have the version.
 for machine in $machines; do
+	on "$machine" true || { echo "nothing was restarted; to deploy without $machine, set MACHINES to the others" && exit 1; }
 	if [[ -v archive ]] && on "$machine" "test ! -d /srv/$service/$version"; then
 		echo "$machine: uploading $service $version"
 		gzip <"$archive" | on "$machine" upload
 	fi
+	on "$machine" check_version
+done
+
+for machine in $machines; do
 	echo "$machine: restarting $service with $version"
-	on "$machine" activate
+	on "$machine" activate || { echo "the deploy has stopped at $machine" && exit 1; }
 done
 echo "$service $version runs on $machines"

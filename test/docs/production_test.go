@@ -141,6 +141,9 @@ func (team *team) wantOnlyVersion(version string) {
 	team.await("muster discover shop --meta version="+version+" | cut -d ' ' -f 1", "ID app1 app2 app3")
 }
 
+// stoppedAtApp1 is the end of the output of a deploy that fails on the first machine.
+const stoppedAtApp1 = "the deploy has stopped at app1 exit status 1"
+
 // startsAfterApp1 tells when the shop has started on the machines that a bad version must not reach.
 const startsAfterApp1 = "for m in app2 app3; do ssh $m systemctl show shop -p InvocationID; done"
 
@@ -149,7 +152,7 @@ func (team *team) deployImportError() {
 	before := team.read(startsAfterApp1)
 	team.changeShop("import missing")
 	team.expect(deploy+"shop"+withStatus,
-		"... No module named 'missing' ... app1: shop ... has failed, and the service runs ... again exit status 1")
+		"... No module named 'missing' ... app1: shop ... has failed, and the service runs ... again "+stoppedAtApp1)
 	team.expect(startsAfterApp1, before)
 	team.wantOnlyVersion(team.latest)
 }
@@ -162,7 +165,7 @@ func (team *team) killJobOfBadVersion() {
 	team.startJob()
 	team.must("kill -KILL -$job")
 	team.expect(deploy+"shop"+withStatus, "app1: restarting ... waiting for another deploy ... "+
-		"is rejected: ... 'muster rollout retry shop ... and the service runs ... again exit status 1")
+		"is rejected: ... 'muster rollout retry shop ... and the service runs ... again "+stoppedAtApp1)
 	team.expect(startsAfterApp1, before)
 	team.wantOnlyVersion(team.latest)
 	team.t.Logf("the bad version has failed %d orders", team.visitors.forgive(badOrder))
@@ -186,10 +189,12 @@ func (team *team) goBack() {
 	team.expect(uploads, before)
 }
 
-// makeMistakes names a version that does not exist, breaks off an upload, and forgets the token
-// of a new service.
+// makeMistakes names a version and a machine that do not exist, breaks off an upload, and forgets
+// the token of a new service.
 func (team *team) makeMistakes() {
 	team.expect(deploy+"shop 2"+withStatus, "... app1 has no version 2 of shop, only: ... exit status 1")
+	team.expect("MACHINES='app1 nowhere' "+deploy+"shop "+team.first+withStatus,
+		"... nothing was restarted; to deploy without nowhere, ... exit status 1")
 	team.wantOnlyVersion(team.latest)
 
 	team.must("cp -r payments blog && sed s/payments/blog/g units/payments.service > units/blog.service")
@@ -197,7 +202,7 @@ func (team *team) makeMistakes() {
 		"app1: uploading blog ... unexpected end of file ... exit status ...")
 	team.expect("ssh app1 ls /srv/blog", "")
 
-	team.expect(deploy+"blog"+withStatus, "... status=243/CREDENTIALS ... and the service is stopped exit status 1")
+	team.expect(deploy+"blog"+withStatus, "... status=243/CREDENTIALS ... and the service is stopped "+stoppedAtApp1)
 	team.expect("ssh app1 systemctl is-enabled blog || true", "disabled")
 	team.must("ssh app1 systemctl reset-failed")
 }
