@@ -66,11 +66,11 @@ func (h *holdTest) setMaintenance(enabled bool) {
 }
 
 func (h *holdTest) register() {
-	var err error
-	h.registration, err = newClient(h.T, nil, h.node).Register(h.Context(), instanceWithVersion("new", "2"), InBackground())
+	r, err := newClient(h.T, nil, h.node).Register(h.Context(), instanceWithVersion("new", "2"), InBackground())
 	if err != nil {
 		h.Fatal(err)
 	}
+	h.registration = r
 	synctest.Wait()
 }
 
@@ -200,7 +200,8 @@ func TestLaggingFollowerNeverReleasesACanary(t *testing.T) {
 func TestFollowerThatLagsAfterTheRegistrationNeverReleasesACanary(t *testing.T) {
 	runHoldTest(t, func(h *holdTest) {
 		report := func(status registry.Status) {
-			h.cluster.write(operation.ReportHealth{Service: "payments", ID: "new", Report: registry.Report{Status: status}})
+			health := registry.Report{Status: status}
+			h.cluster.write(operation.ReportHealth{Service: "payments", ID: "new", Report: health})
 		}
 		h.cluster.write(operation.Register{Instance: instanceWithVersion("new", "1")})
 		report(registry.Unhealthy)

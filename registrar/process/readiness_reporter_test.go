@@ -34,12 +34,12 @@ func TestStartTimeoutIsExtendedOnlyWhileAHoldIsPending(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			r.reportWaiting(rejected(false))
-			sent := len(messages)
-			if isExtended := sent > 1 && <-messages == systemd.ExtendTimeout(startExtension); isExtended != c.isExtended {
+			isExtended := len(messages) > 1 && <-messages == systemd.ExtendTimeout(startExtension)
+			if isExtended != c.isExtended {
 				t.Errorf("%v: the start timeout is extended: %t, want %t", c.reason, isExtended, c.isExtended)
 			}
 
-			sent = len(messages)
+			sent := len(messages)
 			time.Sleep(time.Second)
 			if len(messages) > sent {
 				t.Errorf("%v: the extensions continue after the rejection", c.reason)
@@ -62,7 +62,8 @@ func rejected(isPending bool) error {
 func TestEachChangeOfAHoldIsLoggedOnce(t *testing.T) {
 	var lines []string
 	r := &ReadinessReporter{Log: func(line string) { lines = append(lines, line) }}
-	for _, reason := range []error{canaryAfter(time.Second), canaryAfter(time.Minute), rejected(false), rejected(false)} {
+	reasons := []error{canaryAfter(time.Second), canaryAfter(time.Minute), rejected(false), rejected(false)}
+	for _, reason := range reasons {
 		r.reportWaiting(reason)
 	}
 	r.reportStarted()

@@ -127,7 +127,7 @@ type keeper struct {
 	outage       apiclient.OutageDetector
 	predecessor  *predecessor         // nil unless the instance was taken from an application that still listened
 	registration *client.Registration // nil until the instance may be registered
-	wasHeld      bool                 // a rollout has held an instance of this process, so no outage completes the start
+	wasHeld      bool                 // a rollout has held the instance, so no outage completes the start
 	hasMoved     bool                 // an earlier registration has ended because the address changed
 }
 
@@ -283,10 +283,11 @@ func (k *keeper) retry(ctx context.Context, r retryTimes, step func() error) boo
 	start := time.Now()
 	reported := false
 	for err := step(); err != nil; err = step() {
-		k.Readiness.reportWaiting(err)
-		reportIsDue := !reported && time.Since(start) >= r.quiet
-		if reportIsDue && ctx.Err() == nil {
-			k.OnRetry(err)
+		if time.Since(start) >= r.quiet && ctx.Err() == nil {
+			k.Readiness.reportWaiting(err)
+			if !reported {
+				k.OnRetry(err)
+			}
 			reported = true
 		}
 		if time.Since(start) > time.Minute {

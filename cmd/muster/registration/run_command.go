@@ -59,8 +59,8 @@ over only when COMMAND itself listens. The application runs even if no node can 
 
 The start is complete when the instance is healthy, or when the port is open and the registry is down. With automatic
 rollouts, an instance of a new version is also held until its verdict, so a deploy stops at a bad version; see
-'muster rollout enable --help'. Under systemd with Type=notify, 'systemctl restart' waits for this. For other supervisors,
---ready-addr responds to HTTP requests with 503 until then, and with 200 afterwards while the port is open. Use it only
+'muster rollout enable --help'. Under systemd with Type=notify, 'systemctl restart' waits for this. For other
+supervisors, --ready-addr responds with 503 until then, and with 200 afterwards while the port is open. Use it only
 for an HTTP readiness probe: a TCP probe always passes, and a liveness probe would kill the canary.
 
 Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the
