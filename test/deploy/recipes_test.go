@@ -70,14 +70,18 @@ type scenario struct {
 
 	// verdict is empty if the tool may report a failure before there is a verdict.
 	verdict registry.RolloutState
+
+	// maxFailedGETs is 0 unless the version crashes. The mesh sends a request at most twice. If a crash looks like
+	// the timeout of an idle connection, the second attempt goes to the same instance, whose port may still be open.
+	maxFailedGETs int
 }
 
 var scenarios = []scenario{
-	{"good", "a good version", registry.RolloutPromoted},
-	{"failing", "answers 500", registry.RolloutRolledBack},
-	{"slow", "six times slower", registry.RolloutRolledBack},
-	{"crashing", "crashes under traffic", ""},
-	{"exiting", "exits at its start", ""},
+	{behavior: "good", description: "a good version", verdict: registry.RolloutPromoted},
+	{behavior: "failing", description: "answers 500", verdict: registry.RolloutRolledBack},
+	{behavior: "slow", description: "six times slower", verdict: registry.RolloutRolledBack},
+	{behavior: "crashing", description: "crashes under traffic", maxFailedGETs: 3},
+	{behavior: "exiting", description: "exits at its start"},
 }
 
 // TestRecipes runs the recipes of the release guide under load. Each pair of a recipe and a scenario has a service of
@@ -206,7 +210,7 @@ func (s *service) testBadVersion(t *testing.T) {
 	if result.reported == nil {
 		t.Error("the tool has reported success")
 	}
-	if result.failedGETs > 0 {
+	if result.failedGETs > s.scenario.maxFailedGETs {
 		t.Errorf("%d GET requests have failed: %v", result.failedGETs, result.failures)
 	}
 	after := s.load.awaitProcesses(t, oldVersion, s.recipe.instances)
