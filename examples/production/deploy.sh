@@ -84,6 +84,9 @@ done
 
 for machine in $machines; do
 	echo "$machine: restarting $service with $version"
-	on "$machine" activate || { echo "the deploy has stopped at $machine" && exit 1; }
+	on "$machine" activate && continue
+	(($? == 1)) || echo "the connection was interrupted, and the restart may continue; see 'muster rollout status $service'"
+	echo "the deploy has stopped at $machine"
+	exit 1
 done
 echo "$service $version runs on $machines"
