@@ -332,7 +332,7 @@ func TestDoctorNamesAnOldVersionThatReturns(t *testing.T) {
 	m.operator(startOld).wantSuccess()
 	m.operator("doctor").wantOutput("shop: the accepted versions 1, 2 share the calls", "muster rollout abort shop")
 	m.operator("rollout abort shop 1").wantSuccess()
-	m.operator("doctor").wantOutput(finished)
+	m.operator("doctor").wantOutput("add no capacity: old (version 1)", "muster rollout retry shop 1")
 	m.operator("deregister shop new").wantSuccess()
 	m.operator("doctor").wantOutput("shop: all calls go to a rejected version")
 }
