@@ -15,7 +15,7 @@ func (k *keeper) awaitReady(ctx context.Context) {
 	if k.Readiness.hasStarted() {
 		return // A process that was ready once is never held.
 	}
-	if k.wasHeld {
+	if k.Readiness.wasHeld() {
 		// The address has changed during a hold. Without a registration, AwaitReady would end it in an outage.
 		for !k.isRegistered() && concurrent.Sleep(ctx, startInterval) {
 		}
@@ -27,8 +27,9 @@ func (k *keeper) awaitReady(ctx context.Context) {
 
 		// The reporter logs a hold, and Observe a registration that fails.
 		_, isHeld := errors.AsType[*client.HoldError](reason)
-		k.wasHeld = k.wasHeld || isHeld
-		if k.isRegistered() && !isHeld && !isLogged && time.Since(start) >= slowStart {
+		isLoggedElsewhere := isHeld || !k.isRegistered()
+		isDue := !isLogged && time.Since(start) >= slowStart
+		if isDue && !isLoggedElsewhere {
 			isLogged = true
 			k.OnError(fmt.Errorf("not ready for calls yet: %w; see 'muster why %s'", reason, k.Instance.Service))
 		}
@@ -44,7 +45,10 @@ func (k *keeper) isRegistered() bool { return !k.registration.Status().LastHeart
 // completeStartIfOutage takes the result of a request that comes before the registration. While the registry is
 // down, waiting would only make systemd kill an application that its callers still know.
 func (k *keeper) completeStartIfOutage(ctx context.Context, err error) {
-	if ctx.Err() == nil && !k.wasHeld && k.outage.Observe(err) {
+	if ctx.Err() != nil || k.Readiness.wasHeld() { // An outage never ends a hold.
+		return
+	}
+	if k.outage.Observe(err) {
 		k.Readiness.reportStarted()
 	}
 }

@@ -135,6 +135,13 @@ func (r *ReadinessReporter) hasStarted() bool {
 	return r.isStarted
 }
 
+// wasHeld reports whether a rollout has held the application at any time.
+func (r *ReadinessReporter) wasHeld() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.hold != ""
+}
+
 func (r *ReadinessReporter) setPortClosed(isClosed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

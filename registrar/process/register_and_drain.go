@@ -127,7 +127,6 @@ type keeper struct {
 	outage       apiclient.OutageDetector
 	predecessor  *predecessor         // nil unless the instance was taken from an application that still listened
 	registration *client.Registration // nil until the instance may be registered
-	wasHeld      bool                 // a rollout has held the instance, so no outage completes the start
 	hasMoved     bool                 // an earlier registration has ended because the address changed
 }
 
