@@ -19,7 +19,7 @@ const (
 	clientSettingsFile = "client.env"
 )
 
-// The ports in those settings, which are the defaults of 'muster server'.
+// The default ports of 'muster server', which those settings use too.
 const (
 	httpPort   = "7300"
 	peerPort   = "7301"

@@ -157,9 +157,10 @@ func checkServer(ctx context.Context, p *cli.Program, c server.Config) error {
 func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringVar(&c.DataDir, "data-dir", "", "directory for the log and the state of the node (required)")
 	flags.StringVar(&c.ID, "node-id", "", "name of the node, unique in the cluster (default host name)")
-	flags.StringVar(&c.HTTPAddr, "http-addr", "127.0.0.1:7300", "listen address for the API and metrics")
-	flags.StringVar(&c.PeerAddr, "peer-addr", "127.0.0.1:7301", "listen address for Raft and requests of other nodes")
-	flags.StringVar(&c.GossipAddr, "gossip-addr", "127.0.0.1:7302", "listen address for gossip, TCP and UDP")
+	flags.StringVar(&c.HTTPAddr, "http-addr", "127.0.0.1:"+httpPort, "listen address for the API and metrics")
+	flags.StringVar(&c.PeerAddr, "peer-addr", "127.0.0.1:"+peerPort,
+		"listen address for Raft and requests of other nodes")
+	flags.StringVar(&c.GossipAddr, "gossip-addr", "127.0.0.1:"+gossipPort, "listen address for gossip, TCP and UDP")
 	flags.StringVar(&c.DNSAddr, "dns-addr", "", "listen address for DNS, TCP and UDP (default no DNS)")
 	flags.Var((*cli.DomainNames)(&c.DNSDomains), "dns-domain", cli.DNSDomainHelp)
 	flags.DurationVar(&c.DNSTTL, "dns-ttl", 0, "how long resolvers may keep a DNS answer; 0 means not at all")
