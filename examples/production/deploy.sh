@@ -53,7 +53,8 @@ activate() {
 	elif restart_with "$(readlink good)"; then
 		outcome="runs $(readlink good) again"
 	fi
-	printf '%s\n' "$log" "$status" "$HOSTNAME: $service $version has failed, and the service ${outcome:-is set back to $(readlink good), but has not started}"
+	outcome=${outcome:-is set back to $(readlink good), but has not started}
+	printf '%s\n' "$log" "$status" "$HOSTNAME: $service $version has failed, and the service $outcome"
 	exit 1
 }
 
