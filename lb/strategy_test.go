@@ -70,11 +70,14 @@ func TestRetryUsesAnotherInstance(t *testing.T) {
 // kept its share (grpc-java #12237).
 func TestInstanceWithRunningCallIsAvoided(t *testing.T) {
 	for _, strategy := range []string{"least-connections", "adaptive"} {
-		s := newService(t, strategy, instances(2))
-		running := acquire(t, s)
-		if calls := countCalls(t, s, 1000); calls[running.Instance().ID] > 0 {
-			t.Fatalf("%s preferred an instance with a running call to an idle one", strategy)
-		}
+		// With a real clock, a pause of the test would make the instance due for a probe.
+		synctest.Test(t, func(t *testing.T) {
+			s := newService(t, strategy, instances(2))
+			running := acquire(t, s)
+			if calls := countCalls(t, s, 1000); calls[running.Instance().ID] > 0 {
+				t.Fatalf("%s preferred an instance with a running call to an idle one", strategy)
+			}
+		})
 	}
 }
 
