@@ -2,11 +2,11 @@ package health_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -118,30 +118,6 @@ func TestInstanceWithChecks(t *testing.T) {
 	})
 }
 
-func TestForbiddenAddressChangesNoStatus(t *testing.T) {
-	reg := registry.New()
-	i := registry.Instance{Service: "web", ID: "without", Address: "169.254.169.254", Port: 80}
-	if _, err := reg.Register(i); err != nil {
-		t.Fatal(err)
-	}
-	i.ID, i.Checks = "with", []registry.Check{{Type: registry.CheckHTTP}}
-	if _, err := reg.Register(i); err != nil {
-		t.Fatal(err)
-	}
-	startChecker(t, reg)
-	testutil.Eventually(t, 10*time.Second, func() error {
-		if i, err := reg.Instance("web", "with"); err != nil || i.Checks[0].Output == "" {
-			return errors.New("the output does not explain the status")
-		}
-		return nil
-	})
-	for id, want := range map[string]registry.Status{"without": registry.Healthy, "with": registry.Unknown} {
-		if i, err := reg.Instance("web", id); err != nil || i.Status != want {
-			t.Errorf("%+v, %v; want the status %s", i, err, want)
-		}
-	}
-}
-
 func ExampleNew() {
 	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
 	at := netip.MustParseAddrPort(server.Listener.Addr().String())
@@ -215,7 +191,13 @@ func TestForbiddenChecksAreUnknown(t *testing.T) {
 				t.Fatal(err)
 			}
 			startChecker(t, reg)
-			waitFor(t, reg, func(i registry.Instance) bool { return i.Status == registry.Unknown })
+			waitFor(t, reg, func(i registry.Instance) bool {
+				output := i.Reported.Output
+				if name != "" {
+					output = i.Checks[0].Output
+				}
+				return i.Status == registry.Unknown && strings.Contains(output, "forbidden")
+			})
 		})
 	}
 }
