@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io/fs"
 	"log/slog"
+	"math"
 	"net"
 	"net/url"
 	"os"
@@ -33,11 +34,11 @@ var caFiles = []string{CAFile, CAKeyFile, GossipKeysFile, ServicesCAFile, Servic
 // Clusters with CAs of their own can all have this name.
 const DefaultCluster = "muster"
 
-// How long certificates last by default.
+// How long certificates last by default. The certificate of a node lasts as long as its CA, because
+// nothing renews it, and the cluster stops when it expires.
 const (
 	operatorValidity = 90 * 24 * time.Hour
-	nodeValidity     = 365 * 24 * time.Hour
-	caValidity       = 10 * nodeValidity
+	caValidity       = 10 * 365 * 24 * time.Hour
 
 	// backdate is how long a certificate is valid before it is issued, for machines whose clocks
 	// are behind.
@@ -198,8 +199,8 @@ func OpenCA(dir, cluster string) (*CA, error) {
 // files.
 func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	if expiry := ca.certificate.NotAfter; time.Now().After(expiry) {
-		return nil, fmt.Errorf("the CA in %s has expired at %s: make a new one with 'muster tls init'",
-			ca.dir, expiry.Format(time.RFC3339))
+		return nil, fmt.Errorf("the CA in %s has expired at %s: make a new one with 'muster tls init', "+
+			"as docs/guides/rotation.md describes", ca.dir, expiry.Format(time.RFC3339))
 	}
 
 	dir := filepath.Join(ca.dir, s.Name)
@@ -234,7 +235,7 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 		if err != nil {
 			return nil, err
 		}
-		validity = nodeValidity
+		validity = math.MaxInt64 // sign shortens it to the lifetime of the CA.
 		files = append(files, services...)
 		files = append(files, keyFile(GossipKeysFile, keys))
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)

@@ -75,6 +75,22 @@ func TestInitAndIssue(t *testing.T) {
 	}
 }
 
+func TestNodeCertificateLastsAsLongAsTheCA(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pki := testutil.NewPKI(t)
+		caExpiry := testutil.NodeDir(t, pki).Status().CAExpiresAt
+		time.Sleep(1000 * time.Hour)
+		later := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n4"})
+		short := testutil.Issue(t, pki, "", auth.Subject{Role: auth.RoleNode, Name: "n5", Validity: time.Hour})
+		expiries := map[string]time.Time{pki + "/n1": caExpiry, later: caExpiry, short: time.Now().Add(time.Hour)}
+		for dir, want := range expiries {
+			if got := leafIn(dir).NotAfter; !got.Equal(want) {
+				t.Errorf("the certificate in %s expires at %s, want %s", dir, got, want)
+			}
+		}
+	})
+}
+
 func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 	other := testutil.NewPKI(t)
 	replacePair := func(t *testing.T, dir, from string) {

@@ -55,13 +55,22 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has reached the limit {{ $labels.limit }}."}
       - alert: MusterCertificateExpires
-        expr: muster_certificate_expiry_time_seconds{job="muster"} - time() < 14 * 86400
+        # By default, the certificate of a node ends together with the CA, which has its own alert.
+        expr: |
+          (
+            muster_certificate_expiry_time_seconds{job="muster", certificate="node"}
+            < ignoring (certificate) muster_certificate_expiry_time_seconds{job="muster", certificate="ca"}
+          ) - time() < 14 * 86400
         labels: {severity: warning}
-        annotations: {summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires soon."}
+        annotations: {summary: "The certificate of {{ $labels.instance }} expires within 14 days. Renew it with 'muster tls issue'."}
+      - alert: MusterCAExpires
+        expr: min(muster_certificate_expiry_time_seconds{job="muster", certificate="ca"}) - time() < 90 * 86400
+        labels: {severity: warning}
+        annotations: {summary: "The CA expires within 90 days, and the cluster stops then. Rotate it: see docs/guides/rotation.md."}
       - alert: MusterServicesCAExpires
-        expr: muster_services_ca_expiry_time_seconds{job="muster"} - time() < 30 * 86400
+        expr: min(muster_services_ca_expiry_time_seconds{job="muster"}) - time() < 90 * 86400
         labels: {severity: warning}
-        annotations: {summary: "The services' CA of {{ $labels.instance }} expires soon."}
+        annotations: {summary: "The services' CA expires within 90 days, and mutual TLS fails then. Rotate it: see docs/guides/mutual-tls.md."}
       - alert: MusterServicesCAsDiffer
         # Fewer than all nodes have one set of CAs. That is normal while a step of a rotation is copied.
         expr: max(count by (issuer, trusted) (muster_services_ca_expiry_time_seconds{job="muster"})) < count(muster_ready{job="muster"})

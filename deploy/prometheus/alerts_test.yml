@@ -181,6 +181,41 @@ tests:
           - exp_labels: {severity: warning, job: muster-services}
             exp_annotations: {summary: "Alerts for services can't fire. Check the job muster-services, and that its token may read the services."}
 
+  - name: both CAs expire in 90 days and 10 minutes
+    interval: 1m
+    input_series:
+      - {series: 'muster_certificate_expiry_time_seconds{job="muster", instance="n1", certificate="ca"}', values: 7776600x11}
+      - {series: 'muster_certificate_expiry_time_seconds{job="muster", instance="n2", certificate="ca"}', values: 7776600x11}
+      - {series: 'muster_services_ca_expiry_time_seconds{job="muster", instance="n1"}', values: 7776600x11}
+      - {series: 'muster_services_ca_expiry_time_seconds{job="muster", instance="n2"}', values: 7776600x11}
+    alert_rule_test:
+      - {alertname: MusterCAExpires, eval_time: 9m, exp_alerts: []}
+      - {alertname: MusterServicesCAExpires, eval_time: 9m, exp_alerts: []}
+      - alertname: MusterCAExpires
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "The CA expires within 90 days, and the cluster stops then. Rotate it: see docs/guides/rotation.md."}
+      - alertname: MusterServicesCAExpires
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning}
+            exp_annotations: {summary: "The services' CA expires within 90 days, and mutual TLS fails then. Rotate it: see docs/guides/mutual-tls.md."}
+
+  - name: the certificate of n1 ends with the CA, and that of n2 before it
+    interval: 1m
+    input_series:
+      - {series: 'muster_certificate_expiry_time_seconds{job="muster", instance="n1", certificate="ca"}', values: 9000x1}
+      - {series: 'muster_certificate_expiry_time_seconds{job="muster", instance="n1", certificate="node"}', values: 9000x1}
+      - {series: 'muster_certificate_expiry_time_seconds{job="muster", instance="n2", certificate="ca"}', values: 9000x1}
+      - {series: 'muster_certificate_expiry_time_seconds{job="muster", instance="n2", certificate="node"}', values: 8000x1}
+    alert_rule_test:
+      - alertname: MusterCertificateExpires
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: muster, instance: n2}
+            exp_annotations: {summary: "The certificate of n2 expires within 14 days. Renew it with 'muster tls issue'."}
+
   - name: the CA for services is missing on one node, then the same, and then different
     interval: 1m
     input_series:

@@ -210,7 +210,7 @@ func TestNoFormWithCertificateOrPlainHTTP(t *testing.T) {
 	b.open(node.operator)
 	b.await("header", `Live from n1 Signed in as ana \?$`)
 	b.show("cluster")
-	b.await(".questions", `Yes\. The certificate of n1 expires first, in \d+ d\.$`)
+	b.await(".questions", `Yes\. The CA of n1 expires first, in \d+ d\.$`)
 	b.await(".nodes", `Certificate expires \w+ \d+, \d{4} CA expires \w+ \d+, \d{4}$`)
 	b.inspect("secure-cluster")
 

@@ -300,6 +300,29 @@ func TestHeldInstancesOfARejectedVersion(t *testing.T) {
 	}
 }
 
+func TestExpiringCAIsReportedOnce90DaysBefore(t *testing.T) {
+	for days, want := range map[int][]string{
+		91: {"ok: the first one expires"},
+		89: {"warning: the CA of n1, n2, n3 expires", "warning: the services' CA of n1, n2, n3 expires"},
+		9:  {"warning: the CA of n1, n2, n3 expires", "warning: the services' CA of n1, n2, n3 expires"},
+		-1: {"failed: the CA of n1, n2, n3 has expired", "failed: the services' CA of n1, n2, n3 has expired"},
+	} {
+		s := healthySurvey()
+		expiry := time.Now().AddDate(0, 0, days)
+		for _, n := range s.nodes {
+			n.TLS.ExpiresAt = expiry
+			n.TLS.CAExpiresAt = expiry
+			n.TLS.Services = &auth.ServicesStatus{Issuer: "a", Trusted: []string{"a"}, ExpiresAt: expiry}
+		}
+		begins := func(r Result, prefix string) bool {
+			return strings.HasPrefix(fmt.Sprintf("%s: %s", r.Status, r.Message), prefix)
+		}
+		if got := s.checkCertificates(); !slices.EqualFunc(got, want, begins) {
+			t.Errorf("with %d days left, got %v, want %q", days, got, want)
+		}
+	}
+}
+
 func TestServicesCAs(t *testing.T) {
 	ca := func(days int, issuer string, trusted ...string) *auth.ServicesStatus {
 		return &auth.ServicesStatus{Issuer: issuer, Trusted: trusted, ExpiresAt: time.Now().AddDate(0, 0, days)}

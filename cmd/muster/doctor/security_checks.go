@@ -3,6 +3,7 @@ package doctor
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -13,8 +14,10 @@ import (
 	"github.com/musterhq/muster/auth"
 )
 
-// How long before its expiry a certificate or a token causes a warning.
+// How long before its expiry a CA, a certificate or a token causes a warning. A CA gets the most
+// time, because its rotation involves every client.
 const (
+	caExpiryWarning    = 90 * 24 * time.Hour
 	expiryWarning      = 30 * 24 * time.Hour
 	tokenExpiryWarning = 7 * 24 * time.Hour
 )
@@ -26,29 +29,35 @@ const tlsAdvice = "Each node needs --tls-dir, with a valid certificate from 'mus
 // their CAs, and the operator's certificate that this command uses.
 func (s *survey) checkCertificates() (f findings) {
 	var expiries []time.Time
-	checkExpiry := func(expiry time.Time, node, what, advice string) {
+	checkExpiry := func(expiry time.Time, warning time.Duration, node, what, advice string) {
 		expiries = append(expiries, expiry)
 		left := time.Until(expiry)
 		date := expiry.Local().Format(time.DateTime)
 		switch {
 		case left < 0:
 			f.add(Failed, node, what+" has expired at "+date, advice)
-		case left < expiryWarning:
+		case left < warning:
 			f.add(Warning, node, fmt.Sprintf("%s expires at %s, %s", what, date, humanize.Time(expiry)), advice)
 		}
 	}
 
+	// The nodes normally share their CAs, so each CA is reported once, with the names of its nodes.
+	// A certificate that ends with its CA is not reported, because renewing it would not help.
+	cas := map[time.Time][]string{}
+	servicesCAs := map[time.Time][]string{}
 	for _, n := range s.nodes {
 		if n.TLS == nil {
 			continue
 		}
-		checkExpiry(n.TLS.ExpiresAt, n.ID, "the certificate of "+n.ID,
-			"Renew it with 'muster tls issue --node', and copy it to the node.")
-		checkExpiry(n.TLS.CAExpiresAt, n.ID, "the CA of "+n.ID,
-			"Rotate the CA, as docs/guides/rotation.md describes.")
+		caExpiry := n.TLS.CAExpiresAt.UTC()
+		cas[caExpiry] = append(cas[caExpiry], n.ID)
 		if services := n.TLS.Services; services != nil {
-			checkExpiry(services.ExpiresAt, n.ID, "the services' CA of "+n.ID,
-				"Rotate it, as docs/guides/mutual-tls.md describes.")
+			expiry := services.ExpiresAt.UTC()
+			servicesCAs[expiry] = append(servicesCAs[expiry], n.ID)
+		}
+		if n.TLS.ExpiresAt.Before(caExpiry) {
+			checkExpiry(n.TLS.ExpiresAt, expiryWarning, n.ID, "the certificate of "+n.ID,
+				"Renew it with 'muster tls issue --node', and copy it to the node.")
 		}
 		if n.TLS.ReloadError != "" {
 			f.add(Failed, n.ID, n.ID+" can't use a changed file: "+n.TLS.ReloadError,
@@ -56,13 +65,24 @@ func (s *survey) checkCertificates() (f findings) {
 					"The node still uses the old content, but its next start would fail.")
 		}
 	}
-	if len(expiries) == 0 {
+	if len(cas) == 0 {
 		return f.orOK("none: the cluster is insecure, without TLS and tokens")
 	}
 
+	checkCAs := func(nodesByExpiry map[time.Time][]string, what, advice string) {
+		for _, expiry := range slices.SortedFunc(maps.Keys(nodesByExpiry), time.Time.Compare) {
+			checkExpiry(expiry, caExpiryWarning, "", what+" of "+strings.Join(nodesByExpiry[expiry], ", "), advice)
+		}
+	}
+	checkCAs(cas, "the CA", "The cluster stops without it. Rotate the CA, as docs/guides/rotation.md describes.")
+	checkCAs(servicesCAs, "the services' CA",
+		"Calls with mutual TLS fail without it. Rotate it, as docs/guides/mutual-tls.md describes.")
 	f = append(f, s.compareServicesCAs()...)
-	if own := s.client.CertificateExpiry(); !own.IsZero() {
-		checkExpiry(own, "", "the certificate in --tls-dir", "Renew it with 'muster tls issue --operator'.")
+
+	own := s.client.CertificateExpiry()
+	if _, endsWithCA := cas[own.UTC()]; !own.IsZero() && !endsWithCA {
+		checkExpiry(own, expiryWarning, "", "the certificate in --tls-dir",
+			"Renew it with 'muster tls issue --operator'.")
 	}
 	first := slices.MinFunc(expiries, time.Time.Compare)
 	return f.orOK("the first one expires on %s", first.Local().Format(time.DateOnly))

@@ -40,7 +40,7 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 		"a node and the host names or IP addresses at which clients reach it: `NAME=HOST,...`; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
 	flags.Var((*cli.Lifetime)(&f.expires), "expires",
-		"how long the certificates last (default 365d for nodes, 90d for operators)")
+		"how long the certificates last (default as long as the CA for nodes, 90d for operators)")
 }
 
 // subjects validates the flags, and returns who gets a certificate.
@@ -83,6 +83,9 @@ overwrites nothing.
 Copy each node's TLS directory to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep
 ca.key away from the nodes, because it can issue an operator's certificate. A node without hosts gets a certificate
 for the loopback interface.
+
+The CA lasts ten years, and so do the certificates of the nodes. The operator's certificate lasts 90 days, so give
+tokens to programs that run unattended.
 
 If each node has an IP address, its directory also gets the settings of its machine: muster.yaml for the node, and
 client.env for the other units. With the package, copy the content of the directory to /etc/muster, start the unit

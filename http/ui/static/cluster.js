@@ -11,6 +11,7 @@ import {nodeIsDown, nodeName, poll, pollCluster, state, user} from './state.js';
 const MAX_LOST_LEADERS = 2; // in a day, for a cluster that counts as stable
 const FEED_LENGTH = 10; // events, until the user asks for more
 const EXPIRY_WARNING = 30 * DAY; // as in muster doctor
+const CA_EXPIRY_WARNING = 90 * DAY;
 
 const names = nodes => list(nodes.map(node => node.id));
 const maySeeEvents = () => user()?.permissions.metrics ?? true;
@@ -136,15 +137,18 @@ function certificateAnswer(c) {
   if (!nodes.length) {
     return user() && (user().identity ? 'Only operators may see them.' : 'There are none. The cluster runs without TLS and tokens.');
   }
-  const [first] = nodes.flatMap(({id, tls}) => [
-    {name: `The certificate of ${id}`, left: timeLeft(tls.expires_at)},
-    {name: `The CA of ${id}`, left: timeLeft(tls.ca_expires_at)},
-  ]).sort((a, b) => a.left - b.left);
+  // The CAs come first, because a certificate that ends with its CA can't be renewed.
+  const [first] = [
+    ...nodes.map(({id, tls}) => ({name: `The CA of ${id}`, expiry: tls.ca_expires_at, isCA: true})),
+    ...nodes.map(({id, tls}) => ({name: `The certificate of ${id}`, expiry: tls.expires_at})),
+  ].sort((a, b) => Date.parse(a.expiry) - Date.parse(b.expiry));
+  const left = timeLeft(first.expiry);
+  const [warning, advice] = first.isCA ? [CA_EXPIRY_WARNING, ' Rotate it now.'] : [EXPIRY_WARNING, ' Renew it now.'];
   const unknown = c.nodes.filter(node => !node.tls);
   const verdict = unknown.length ? ['Unknown for ', names(unknown)] : 'Yes';
   return [
-    first.left > 0 ? [verdict, `. ${first.name} expires first, in ${duration(first.left)}.`] : `No. ${first.name} has expired.`,
-    first.left < EXPIRY_WARNING && h('span', {class: 'error'}, ' Renew it now.'),
+    left > 0 ? [verdict, `. ${first.name} expires first, in ${duration(left)}.`] : `No. ${first.name} has expired.`,
+    left < warning && h('span', {class: 'error'}, advice),
     nodes.map(({id, tls}) => tls.reload_error &&
       h('p', {class: 'error'}, `${id} can’t load a changed file, so its next start would fail: ${tls.reload_error}`)),
   ];
@@ -152,9 +156,9 @@ function certificateAnswer(c) {
 
 // Nodes
 
-function expiryDate(expiry) {
+function expiryDate(expiry, warning) {
   const date = new Date(expiry).toLocaleDateString('en', {dateStyle: 'medium'});
-  return h('div', {class: timeLeft(expiry) < EXPIRY_WARNING && 'error'}, time(expiry, () => date));
+  return h('div', {class: timeLeft(expiry) < warning && 'error'}, time(expiry, () => date));
 }
 
 function nodeTable(view, c) {
@@ -172,8 +176,8 @@ function nodeTable(view, c) {
     'Address': node => h('code', {}, node.http?.replace('http://', '')),
   };
   if (c.nodes.some(node => node.tls)) {
-    rows['Certificate expires'] = ({tls}) => tls && expiryDate(tls.expires_at);
-    rows['CA expires'] = ({tls}) => tls && expiryDate(tls.ca_expires_at);
+    rows['Certificate expires'] = ({tls}) => tls && expiryDate(tls.expires_at, EXPIRY_WARNING);
+    rows['CA expires'] = ({tls}) => tls && expiryDate(tls.ca_expires_at, CA_EXPIRY_WARNING);
   }
   const head = node => columnHead(h('div', {class: 'name'}, mark(nodeCondition(node)), h('b', {}, node.id)));
   return h('table', {class: 'nodes', 'aria-label': 'Nodes'},
