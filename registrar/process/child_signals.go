@@ -6,16 +6,19 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
+	"runtime"
 	"slices"
 	"sync"
 	"syscall"
+	"time"
 
-	"golang.org/x/sys/unix"
+	"github.com/musterhq/muster/internal/concurrent"
 )
 
 type childProcess struct {
 	command *exec.Cmd
 	signals chan os.Signal
+	witness interruptWitness
 }
 
 var signalsToPassOn = []os.Signal{
@@ -25,36 +28,62 @@ var signalsToPassOn = []os.Signal{
 
 // startChild starts a child that shares the terminal and the process group of this process.
 // It starts none if ctx has ended, because the child would miss the signal that has ended it.
+//
+// Unless there is an error, the same goroutine must call [childProcess.wait]. Until then it is locked to its
+// thread, so that no other goroutine can end that thread; see [killWithThread].
 func startChild(ctx context.Context, command *exec.Cmd) (*childProcess, error) {
 	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
 	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits
 	// that only if nothing here listens for them.
 	notIgnored := slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)
 	signal.Notify(c.signals, notIgnored...)
+	c.witness.start(ctx)
+	runtime.LockOSThread()
+	killWithThread(command)
 	if err := ctx.Err(); err != nil {
-		signal.Stop(c.signals)
+		c.release()
 		return nil, err
 	}
 	if err := c.command.Start(); err != nil {
-		signal.Stop(c.signals)
+		c.release()
 		return nil, &StartError{err}
 	}
 	return c, nil
+}
+
+// release undoes the preparations of [startChild].
+func (c *childProcess) release() {
+	runtime.UnlockOSThread()
+	c.witness.stop()
+	signal.Stop(c.signals)
+}
+
+// terminateTimeout is how long a child gets between the SIGTERM and the SIGKILL of [childProcess.terminate].
+const terminateTimeout = 5 * time.Second
+
+// terminate stops the child without a drain. ctx must end when the child has exited.
+func (c *childProcess) terminate(ctx context.Context) {
+	_ = c.command.Process.Signal(syscall.SIGTERM)
+	if concurrent.Sleep(ctx, terminateTimeout) {
+		_ = c.command.Process.Kill()
+	}
 }
 
 // wait passes on signals until the child exits. Before it passes on the first SIGTERM or SIGINT, it
 // calls beforeStop, with a context that ends when the child exits. It returns an [ExitError] if the
 // status is not 0.
 func (c *childProcess) wait(ctx context.Context, beforeStop func(childRuns context.Context)) error {
+	defer c.release()
 	childRuns, markExited := context.WithCancel(ctx)
 	prepareStop := sync.OnceFunc(func() { beforeStop(childRuns) })
 	var passingOn sync.WaitGroup
 	passingOn.Go(func() {
 		for s := range c.signals {
+			childHasIt := s == syscall.SIGINT && c.witness.groupWasInterrupted(ctx)
 			if s == syscall.SIGTERM || s == syscall.SIGINT {
 				prepareStop()
 			}
-			if !sentByTerminal(s) {
+			if !childHasIt {
 				_ = c.command.Process.Signal(s) // fails if the child has exited
 			}
 		}
@@ -77,24 +106,6 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func(childRuns conte
 	default:
 		return nil
 	}
-}
-
-// terminalSignals are the signals that a terminal sends to its whole foreground process group.
-var terminalSignals = []os.Signal{syscall.SIGINT, syscall.SIGQUIT, syscall.SIGWINCH}
-
-// sentByTerminal reports whether a signal has probably come from the terminal. The child has then
-// received it already, and many applications exit immediately after a second one.
-func sentByTerminal(s os.Signal) bool {
-	if !slices.Contains(terminalSignals, s) {
-		return false
-	}
-	terminal, err := os.Open("/dev/tty")
-	if err != nil {
-		return false
-	}
-	defer func() { _ = terminal.Close() }()
-	foreground, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP)
-	return err == nil && foreground == unix.Getpgrp()
 }
 
 // anyChild stands for all child processes in a call of wait4.
