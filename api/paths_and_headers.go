@@ -146,6 +146,7 @@ const (
 	ParamVersion     = "version"     // of a rollout
 	ParamSince       = "since"       // a time, or a duration before now
 	ParamUntil       = "until"       // like [ParamSince]
+	ParamAfter       = "after"       // of the events of the history: only the transitions after this index
 	ParamWindow      = "window"      // of calls: the time before now that the figures cover
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services

@@ -148,6 +148,7 @@ func (h *handler) transitions(w *response, r *nethttp.Request) error {
 func (h *handler) historyEvents(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	query := p.historyQuery()
+	query.After, _ = p.index(api.ParamAfter)
 	view, err := h.read(w, r, p)
 	if err != nil {
 		return err

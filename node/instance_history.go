@@ -55,7 +55,7 @@ func (v View) Transitions(q history.Query) (api.TransitionList, error) {
 // 100.
 func (v View) HistoryEvents(q history.Query) (api.HistoryEventList, error) {
 	// An incident or a failover can last through the whole period without a record in it.
-	found, err := v.records(history.Query{Service: q.Service, ID: q.ID, Limit: math.MaxInt})
+	found, err := v.records(history.Query{Service: q.Service, ID: q.ID, After: q.After, Limit: math.MaxInt})
 	if err != nil {
 		return api.HistoryEventList{}, err
 	}

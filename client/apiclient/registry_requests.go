@@ -77,6 +77,7 @@ func GetHistory(service, id string, q Query) Call[api.History] {
 type TransitionQuery struct {
 	Service, ID  string
 	Since, Until string // see [api.ParamSince]
+	After        uint64 // see [api.ParamAfter]; only for [GetHistoryEvents]
 	Limit        int    // 0 for the default of the server
 	Linearizable bool
 }
@@ -100,6 +101,9 @@ func (q TransitionQuery) read(path string) request {
 		api.ParamUntil:   q.Until,
 	}
 	maps.Copy(r.query, queryOf(selection))
+	if q.After > 0 {
+		r.query.Set(api.ParamAfter, strconv.FormatUint(q.After, 10))
+	}
 	if q.Limit > 0 {
 		r.query.Set(api.ParamLimit, strconv.Itoa(q.Limit))
 	}

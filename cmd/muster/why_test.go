@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	nethttp "net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -90,4 +91,44 @@ func TestWhyShowsACrashLoopAtStartupAsOneEvent(t *testing.T) {
 			t.Errorf("%s: got\n%swant one row with %q", line, table, want)
 		}
 	}
+}
+
+// Slow: the command reads the history every two seconds, and real sockets rule out virtual time.
+func TestWhyFollow(t *testing.T) {
+	t.Parallel()
+	addr := serveCluster(t)
+	crash := func(id string) { run(t, addr, "run web --address 127.0.0.1 --port 1 --id "+id+" -- false") }
+	crash("w1")
+	lines := start(t, addr, "why --follow --since 1h")
+	objects := start(t, addr, "why web --follow --since 1h -o json")
+	lines.stdout.waitFor(t, "w1")
+	objects.stdout.waitFor(t, "w1")
+	run(t, addr, "register web --address 127.0.0.1 --port 2 --id routine").wantSuccess()
+	crash("w2")
+
+	want := []string{"web: w1 crashed at startup with status 1", "web: w2 crashed at startup with status 1"}
+	for c, message := range map[*command]func(line string) string{
+		lines: func(line string) string {
+			_, message, _ := strings.Cut(strings.TrimSpace(line), "  crash  ")
+			return message
+		},
+		objects: func(line string) string {
+			var e api.HistoryEvent
+			must(t, json.Unmarshal([]byte(line), &e))
+			return e.Message
+		},
+	} {
+		c.stdout.waitFor(t, "w2")
+		c.stop(exitOK)
+		var got []string
+		for line := range strings.Lines(c.stdout.String()) {
+			got = append(got, message(line))
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", c.stdout.String(), want)
+		}
+	}
+
+	run(t, addr, "why --follow --since yesterday").wantError(exitUsage, "since")
+	run(t, addr, "why --follow --until 1h").wantError(exitUsage, "until")
 }

@@ -14,6 +14,7 @@ import (
 // Why returns the command 'muster why'.
 func Why(p *cli.Program) *cobra.Command {
 	var query apiclient.TransitionQuery
+	var follow bool
 	cmd := &cobra.Command{
 		Use:   "why [SERVICE [ID]]",
 		Short: "Tell what has happened: incidents, crashes, releases and other changes",
@@ -24,11 +25,18 @@ noticed it. Calls that fail for less than 30 seconds are not recorded.
 With -o json or -o yaml, it lists the single transitions behind these events. Each has typed fields
 for scripts, and a message whose wording may change.
 
+With --follow, it runs until it is interrupted, and prints one line, or one JSON object, for each new incident,
+failover, crash and rollback, and for the end of an incident or a failover. It begins with those that are still open, or
+with all since --since. A crash loop is printed at its 1st, 2nd, 10th and 100th crash, and so on. The command also
+reports when the cluster has had no leader or has not responded for --timeout, and when it has recovered. It then
+continues where it left off.
+
 --since and --until take a duration before now (2h), a time of day (02:50), a date and time ("2026-12-21 02:50"), or
 a time with a zone (2026-12-21T02:50:00Z).`,
 		Example: `  muster why --since 12h
   muster why payments --since 02:45 --until 03:00
-  muster why payments p1 -o json`,
+  muster why payments p1 -o json
+  muster why --follow`,
 		Args:              cli.OptionalArgs("SERVICE", "ID"),
 		ValidArgsFunction: p.CompleteInstance(),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -36,7 +44,13 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 			query.Service = args[0]
 			query.ID = args[1]
 			query.Since, query.Until = cli.TimeRange(query.Since, query.Until, time.Now())
-			return runWhy(cmd.Context(), p, query)
+			if !follow {
+				return runWhy(cmd.Context(), p, query)
+			}
+			if query.Until != "" || cmd.Flags().Changed("limit") {
+				return cli.Usagef("--follow has no end, so it can't be combined with --until or --limit")
+			}
+			return runFollow(cmd.Context(), p, query)
 		},
 	}
 	flags := cmd.Flags()
@@ -44,6 +58,7 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 	flags.StringVar(&query.Until, "until", "", "only events up to this time")
 	flags.IntVar(&query.Limit, "limit", 100, "maximum number of events; with --since, of each kind")
 	cli.AddConsistentFlag(flags, &query.Linearizable)
+	flags.BoolVar(&follow, "follow", false, "keep running, and print new incidents, failovers, crashes and rollbacks")
 	return cmd
 }
 
@@ -93,10 +108,7 @@ func showEvents(events []api.HistoryEvent) string {
 		if e.Kind == api.KindChange {
 			kind = "" // So the other kinds stand out.
 		}
-		text := e.Message
-		if e.By != "" {
-			text += " [by " + e.By + "]"
-		}
+		text := messageOf(e)
 		hasDuration := e.Kind == api.KindIncident || e.Kind == api.KindFailover
 		if hasDuration && !e.Ongoing {
 			text += " [until " + e.End.Local().Format(time.TimeOnly) + "]"
@@ -104,4 +116,12 @@ func showEvents(events []api.HistoryEvent) string {
 		rows = append(rows, []string{e.Time.Local().Format(time.DateTime), kind, cli.SingleLine(text)})
 	}
 	return cli.Table([]string{"TIME", "KIND", "EVENT"}, rows)
+}
+
+// messageOf returns the message of an event, and who has requested it.
+func messageOf(e api.HistoryEvent) string {
+	if e.By == "" {
+		return e.Message
+	}
+	return e.Message + " [by " + e.By + "]"
 }
