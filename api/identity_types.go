@@ -87,8 +87,15 @@ type ServiceAccess struct {
 	// If they still run, they may follow older rules.
 	Expired []string `json:"expired,omitempty"`
 
+	// Exposed has the IDs of the instances with [ExposedKey], which anybody can call without TLS.
+	Exposed []string `json:"exposed,omitempty"`
+
 	MissingNodes []string `json:"missing_nodes"` // names of the nodes that did not respond
 }
+
+// ExposedKey is the metadata in which 'muster run --allow-plain' lists the addresses at which its
+// application accepts connections that bypass the access rules.
+const ExposedKey = "muster.exposed"
 
 // CallerAccess is a caller of any instance of a service.
 type CallerAccess struct {

@@ -641,6 +641,10 @@ paths:
         - {name: id, in: query, description: Only instances with this id., schema: {$ref: '#/components/schemas/Name'}}
         - $ref: '#/components/parameters/since'
         - $ref: '#/components/parameters/until'
+        - name: after
+          in: query
+          description: Use only the transitions after this index. With the `index` of the previous response, a client follows the history without gaps or duplicates.
+          schema: {type: integer, minimum: 0}
         - name: limit
           in: query
           description: At most this many events. With `since` it applies to each kind, so that routine changes hide no incident.
@@ -2912,6 +2916,7 @@ components:
             period: {$ref: '#/components/schemas/Duration', description: The shortest time for which an instance knows all its callers.}
             without_identity: {type: array, items: {type: string}, description: The healthy instances that have no identity.}
             expired: {type: array, items: {type: string}, description: The instances with an identity and an expired lease. They may follow older rules.}
+            exposed: {type: array, items: {type: string}, description: The instances whose application also listens on the network. Their metadata `muster.exposed` says where.}
             not_reported: {type: array, items: {type: string}, description: The healthy instances with an identity that have no recent report.}
             missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
 

@@ -6,6 +6,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/auth"
 )
 
 const (
@@ -74,6 +76,9 @@ func (l *Listener) Next() (*Incoming, error) {
 
 // Await waits until the listener can admit callers; see [Server.Await].
 func (l *Listener) Await(ctx context.Context) error { return l.server.Await(ctx) }
+
+// AdmitsPlain reports whether the listener admits callers without TLS under its current rules.
+func (l *Listener) AdmitsPlain() bool { return !l.server.refuses(auth.Peer{}) }
 
 // Addr implements [net.Listener].
 func (l *Listener) Addr() net.Addr { return l.inner.Addr() }

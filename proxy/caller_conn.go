@@ -11,20 +11,34 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// track returns a listener whose connections belong to c until they are closed.
-func (c *connections) track(l *net.TCPListener) net.Listener { return trackingListener{l, c} }
-
-type trackingListener struct {
-	*net.TCPListener
-	all *connections
+// callers returns a listener whose connections belong to p.connections until they are closed. admit is
+// [Config.Admit].
+func (p *Proxy) callers(l *net.TCPListener, admit func(*net.TCPConn) error) net.Listener {
+	return callerListener{TCPListener: l, proxy: p, admit: admit}
 }
 
-func (l trackingListener) Accept() (net.Conn, error) {
-	tcp, err := l.AcceptTCP()
-	if err != nil {
-		return nil, err
+type callerListener struct {
+	*net.TCPListener
+	proxy *Proxy
+	admit func(*net.TCPConn) error
+}
+
+func (l callerListener) Accept() (net.Conn, error) {
+	for {
+		tcp, err := l.AcceptTCP()
+		if err != nil {
+			return nil, err
+		}
+		if l.admit != nil {
+			err = l.admit(tcp)
+		}
+		conn := l.proxy.connections.add(tcp)
+		if err == nil {
+			return conn, nil
+		}
+		l.proxy.log.Warn("connection refused", "address", l.Addr(), "reason", err)
+		conn.reset()
 	}
-	return l.all.add(tcp), nil
 }
 
 func (c *connections) add(accepted net.Conn) *callerConn {

@@ -84,6 +84,13 @@ func (f *Forwarder) Check(ctx context.Context) error {
 	return l.Await(ctx)
 }
 
+// AdmitsPlain reports whether the forwarder serves its port and admits callers without TLS. It is safe for
+// concurrent use.
+func (f *Forwarder) AdmitsPlain() bool {
+	l := f.listener.Load()
+	return l != nil && l.AdmitsPlain()
+}
+
 // Close refuses new connections, and waits while callers still receive data, until ctx ends.
 // Then it resets the connections that are left.
 func (f *Forwarder) Close(ctx context.Context) {

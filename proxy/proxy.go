@@ -53,6 +53,11 @@ type Config struct {
 	// [TAG.]NAME.service.muster, in lower case.
 	TCP map[*net.TCPListener]string
 
+	// Admit decides about each new connection to HTTP, Ingress and TCP. If it returns an error, the proxy
+	// logs that and resets the connection. It must return quickly, and be safe for concurrent use. If it is
+	// nil, everybody is admitted.
+	Admit func(*net.TCPConn) error
+
 	// Metrics serves /metrics, unless it is nil.
 	Metrics *net.TCPListener
 
@@ -178,15 +183,15 @@ func (p *Proxy) servePorts(ctx context.Context, c Config) {
 	if c.HTTP != nil {
 		p.generalAddress = addressOf(c.HTTP)
 		p.tunnels = concurrent.NewConnQueue(p.generalAddress)
-		p.serveHTTP(httpPort{address: p.generalAddress}, p.connections.track(c.HTTP), p.tunnels)
+		p.serveHTTP(httpPort{address: p.generalAddress}, p.callers(c.HTTP, c.Admit), p.tunnels)
 	}
 	for listener, target := range c.Ingress {
 		p.running.Go(func() { p.services.keepCached(ctx, serviceIn(target), p.log) })
-		p.serveHTTP(httpPort{address: addressOf(listener), ingress: target}, p.connections.track(listener))
+		p.serveHTTP(httpPort{address: addressOf(listener), ingress: target}, p.callers(listener, c.Admit))
 	}
 	for listener, target := range c.TCP {
 		p.running.Go(func() { p.services.keepCached(ctx, serviceIn(target), p.log) })
-		p.running.Go(func() { p.serveTCP(ctx, p.connections.track(listener), target) })
+		p.running.Go(func() { p.serveTCP(ctx, p.callers(listener, c.Admit), target) })
 	}
 }
 

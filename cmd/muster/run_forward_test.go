@@ -178,16 +178,71 @@ func TestPlainPortIsNotRegisteredAsMutualTLS(t *testing.T) {
 	c.wantStatus(exitOK)
 }
 
-func TestWarningAboutAnApplicationOnTheNetwork(t *testing.T) {
+// exposedApplication listens at all addresses. It returns its address, and a command line that forwards to it.
+func (m secureMesh) exposedApplication() (address, line string) {
 	if runtime.GOOS != "linux" {
-		t.Skip("only Linux lists its sockets")
+		m.t.Skip("only Linux lists its sockets")
 	}
-	m := startSecureMesh(t)
-	port := testutil.FreePorts(t, 0, 1)
+	port := testutil.FreePorts(m.t, 0, 1)
 	exposed, err := net.Listen("tcp4", fmt.Sprint(":", port+1))
-	must(t, err)
-	defer exposed.Close()
-	c := start(t, m.addr, fmt.Sprintf("run web --port %d --forward localhost:%d%s", port, port+1, m.asOperator))
-	c.stderr.waitFor(t, "also accepts connections at "+exposed.Addr().String())
+	must(m.t, err)
+	m.serveCaller(exposed)
+	return exposed.Addr().String(),
+		fmt.Sprintf("run web --id w1 --port %d --forward localhost:%d --drain 100ms%s", port, port+1, m.asOperator)
+}
+
+func TestApplicationOnTheNetworkDoesNotStart(t *testing.T) {
+	m := startSecureMesh(t)
+	address, line := m.exposedApplication()
+	run(t, m.addr, line).wantError(exitFailed, "listens at "+address, "listen only at 127.0.0.1")
+	run(t, m.addr, line+" -- sleep 60").wantError(exitFailed, "listens at "+address)
+	m.operator("why web").wantOutput("w1 crashed at startup with status 1")
+	m.operator("discover web").wantError(exitNotFound)
+}
+
+func TestApplicationOnTheNetworkIsToleratedOnlyDuringAMigration(t *testing.T) {
+	m := startSecureMesh(t)
+	address, line := m.exposedApplication()
+	line += " --allow-plain"
+	c := start(t, m.addr, line)
+	c.stderr.waitFor(t, "also listens at "+address)
+	const problem = "will not restart under enforced rules: w1"
+	m.operator("enforce web on").wantError(exitConflict, problem)
+	m.operator("enforce web on --force").wantSuccess()
+	m.operator("access web").wantOutput(problem)
 	c.stop(exitOK)
+	run(t, m.addr, line).wantError(exitFailed, "listens at "+address)
+}
+
+func TestCacheDirectoryOfSystemdLetsAServiceStartWithoutTheRegistry(t *testing.T) {
+	m := startSecureMesh(t)
+	application := listen(t)
+	m.serveCaller(application)
+	cache := t.TempDir()
+	p := program{environ: func() []string {
+		return []string{"MUSTER_ADDR=" + m.addr, "CACHE_DIRECTORY=" + cache + ":/another"}
+	}}
+	address := fmt.Sprint("127.0.0.1:", testutil.FreePorts(t, 0))
+	line := fmt.Sprintf("run web --address 127.0.0.1 --port %s --forward %s --allow-plain --drain 100ms%s",
+		strings.TrimPrefix(address, "127.0.0.1:"), application.Addr(), m.token("--service web"))
+	c := startCLI(t, p, line)
+	c.stderr.waitFor(t, "registered web")
+	c.stop(exitOK)
+
+	// The forwarder admits nobody without its certificate and its rules.
+	m.stopNode()
+	c = startCLI(t, p, line)
+	m.await(m.poster(&nethttp.Transport{DisableKeepAlives: true, ResponseHeaderTimeout: time.Second}, "http://"+address),
+		"200 caller")
+	c.stop(exitOK)
+}
+
+func TestDefaultIdentityDirectoryDoesNotDelayAStart(t *testing.T) {
+	m := startSecureMesh(t)
+	line := "run job --identity" + m.token("--identity job") + " -- echo started"
+	m.stopNode()
+	for _, cache := range []string{t.TempDir(), "/dev/null"} {
+		p := program{environ: func() []string { return []string{"MUSTER_ADDR=" + m.addr, "CACHE_DIRECTORY=" + cache} }}
+		runCLI(t, p, line).want(exitOK, "started\n")
+	}
 }

@@ -1,6 +1,6 @@
-// Package sockets lists the listening sockets of this machine, and the processes that hold them. It reads
-// /proc, so it finds nothing on other systems than Linux. Only root sees what the processes of other
-// users hold.
+// Package sockets lists the listening sockets of this machine and the processes that hold them, and tells
+// which user has opened a local connection. It reads /proc and netlink, so it finds nothing on other systems
+// than Linux. Only root sees what the processes of other users hold.
 package sockets
 
 import (
@@ -115,6 +115,15 @@ func split(sockets []Socket, processes ...procfs.Proc) (held, others []Socket) {
 		}
 	}
 	return held, others
+}
+
+// RunsAsUser reports whether this process or one of its descendants runs with an effective user ID.
+func RunsAsUser(uid int) bool {
+	const effective = 1 // in [procfs.ProcStatus.UIDs]
+	return slices.ContainsFunc(selfAndDescendants(), func(p procfs.Proc) bool {
+		status, err := p.NewStatus()
+		return err == nil && status.UIDs[effective] == uint64(uid)
+	})
 }
 
 func selfAndDescendants() []procfs.Proc {

@@ -119,6 +119,9 @@ func (m *Monitor) Access(
 		if i.Identity && i.Expired {
 			access.Expired = append(access.Expired, i.ID)
 		}
+		if i.Metadata[api.ExposedKey] != "" && !i.Expired {
+			access.Exposed = append(access.Exposed, i.ID)
+		}
 		switch r := newest[i.ID]; {
 		case r != nil && r.IsFrom(i):
 			period := r.Period + registry.Duration(r.Age.Round(time.Second))

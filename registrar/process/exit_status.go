@@ -18,6 +18,7 @@ import (
 
 // The exit statuses that a POSIX shell uses.
 const (
+	statusFailed        = 1
 	statusNotExecutable = 126
 	statusNotFound      = 127
 	statusSignalBase    = 128 // The number of the signal is added.

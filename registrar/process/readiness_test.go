@@ -64,8 +64,8 @@ func TestOutageAfterAnAddressChangeDoesNotEndAHold(t *testing.T) {
 		return "127.0.0.2", ctx.Err()
 	}
 	isDown := make(chan struct{})
-	f.CheckForwarder = func(_ context.Context, address string) error {
-		if address == "127.0.0.2" {
+	f.CheckForwarder = func(_ context.Context, i *registry.Instance) error {
+		if i.Address == "127.0.0.2" {
 			f.server.Stop()
 			close(isDown)
 		}

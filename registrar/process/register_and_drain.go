@@ -43,9 +43,10 @@ type Config struct {
 	// WatchAddress tells when the instance must be registered at another address.
 	WatchAddress registrar.AddressWatch
 
-	// CheckForwarder returns why the forwarder can't serve callers at that address, which may be empty.
-	// It is retried until it succeeds. It is nil if callers connect to the application itself.
-	CheckForwarder func(ctx context.Context, address string) error
+	// CheckForwarder returns why the forwarder can't serve the instance, whose address may still be empty.
+	// It is retried until it succeeds, or returns an [ErrExposed], which ends the run. It may add metadata.
+	// It is nil if callers connect to the application itself.
+	CheckForwarder func(context.Context, *registry.Instance) error
 
 	// Observe follows each registration, and must block until the context ends.
 	Observe func(context.Context, *client.Registration)
@@ -61,14 +62,18 @@ type Config struct {
 	OnError func(error)
 }
 
+// ErrExposed means that callers can reach the application without passing its forwarder.
+var ErrExposed = errors.New("the application bypasses mutual TLS and the access rules")
+
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits.
 // Before it passes on the first SIGTERM or SIGINT, it drains the instance. Once the child runs,
 // neither the end of ctx nor a failed registration stops it. If the child ends without being told to,
-// or can't be started, Run records its exit status in the history.
+// or can't be started, Run records its exit status in the history. On Linux, the child is killed if this
+// process dies.
 //
-// Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child,
-// and another error if it can't wait. As PID 1, Run reaps all children, so nothing else may wait
-// for a child at the same time.
+// Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child, an
+// [ErrExposed] if it has terminated the child for that reason, and another error if it can't wait. As
+// PID 1, Run reaps all children, so nothing else may wait for a child at the same time.
 func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	k := &keeper{Config: c, hasChild: true}
 	child, err := startChild(ctx, command)
@@ -77,6 +82,7 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 		return err
 	}
 	ctx = context.WithoutCancel(ctx) // The child decides what happens after a signal.
+	k.abort = child.terminate
 	k.start(ctx)
 
 	toldToStop := false
@@ -89,6 +95,9 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 		exit = exitOf(childErr)
 	}
 	k.close(ctx, exit)
+	if k.exposure != nil {
+		return k.exposure
+	}
 	return childErr
 }
 
@@ -105,9 +114,11 @@ func RunUnregistered(ctx context.Context, command *exec.Cmd, readiness *Readines
 }
 
 // KeepRegistered is like [Run] for an application that something else has started.
-// When ctx ends, it drains the instance and returns.
-func KeepRegistered(ctx context.Context, c Config) {
-	k := &keeper{Config: c}
+// When ctx ends, it drains the instance and returns nil. Its only error is [ErrExposed].
+func KeepRegistered(ctx context.Context, c Config) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	k := &keeper{Config: c, abort: func(context.Context) { cancel() }}
 	k.start(ctx)
 	ReapOrphans(ctx)
 	<-ctx.Done()
@@ -115,19 +126,22 @@ func KeepRegistered(ctx context.Context, c Config) {
 	ctx = context.WithoutCancel(ctx)
 	k.drain(ctx)
 	k.close(ctx, nil)
+	return k.exposure
 }
 
 // keeper keeps one application registered.
 type keeper struct {
 	Config
 	hasChild bool
-	stop     func() // ends the goroutine, and waits for it
+	stop     func()                // ends the goroutine, and waits for it
+	abort    func(context.Context) // makes the run end; it may block until the context of the goroutine ends
 
 	// The goroutine owns the following fields and Instance, until stop has returned.
 	outage       apiclient.OutageDetector
 	predecessor  *predecessor         // nil unless the instance was taken from an application that still listened
 	registration *client.Registration // nil until the instance may be registered
 	hasMoved     bool                 // an earlier registration has ended because the address changed
+	exposure     error                // the [ErrExposed] for which the run was aborted
 }
 
 func (k *keeper) start(ctx context.Context) {
@@ -225,6 +239,9 @@ func (k *keeper) drain(ctx context.Context) {
 func (k *keeper) close(ctx context.Context, exit *registry.Exit) {
 	k.Readiness.reportStopping()
 	k.stop()
+	if k.exposure != nil && k.hasChild {
+		exit = &registry.Exit{Status: statusFailed} // The child's own status would only show the SIGTERM.
+	}
 	if k.registration != nil {
 		k.giveBack(ctx)
 		if err := k.deregister(ctx, exit); err != nil {

@@ -253,8 +253,8 @@ func TestInstanceFollowsTheAddressOfTheMachine(t *testing.T) {
 		f := newFixture(t)
 		f.Instance.ID = id
 		f.OnError = func(err error) { t.Log(err) }
-		f.CheckForwarder = func(_ context.Context, address string) error {
-			if address == unreachable {
+		f.CheckForwarder = func(_ context.Context, i *registry.Instance) error {
+			if i.Address == unreachable {
 				return syscall.ECONNREFUSED
 			}
 			return nil

@@ -25,7 +25,7 @@ const (
 func (k *keeper) awaitPort(ctx context.Context) bool {
 	return k.retry(ctx, retryTimes{interval: startInterval, quiet: slowStart}, func() error {
 		if k.CheckForwarder != nil {
-			if err := k.CheckForwarder(ctx, k.Instance.Address); err != nil {
+			if err := k.checkForwarder(ctx); err != nil {
 				return err
 			}
 		}
@@ -36,10 +36,21 @@ func (k *keeper) awaitPort(ctx context.Context) bool {
 	})
 }
 
+// checkForwarder calls [Config.CheckForwarder], and aborts the run if the application is exposed.
+func (k *keeper) checkForwarder(ctx context.Context) error {
+	err := k.CheckForwarder(ctx, &k.Instance)
+	if errors.Is(err, ErrExposed) {
+		k.exposure = err
+		k.abort(ctx)
+		<-ctx.Done() // Nothing is retried or registered any more.
+	}
+	return err
+}
+
 // listensAtAnyAddress stands in for [keeper.awaitPort] while the address of the instance is unknown.
 func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
 	if k.CheckForwarder != nil {
-		return k.CheckForwarder(ctx, "") == nil
+		return k.checkForwarder(ctx) == nil
 	}
 	if !k.WatchPort || len(sockets.ListeningAt(k.Instance.Port)) > 0 {
 		return true

@@ -133,6 +133,11 @@ func unknownCallers(a *api.ServiceAccess) (problems []string) {
 		const problem = "these instances have no identity, and accept everybody: "
 		problems = append(problems, problem+firstFew(a.WithoutIdentity))
 	}
+	if len(a.Exposed) > 0 {
+		const problem = "the applications of these instances listen on the network instead of only on loopback, " +
+			"so they accept everybody, and will not restart under enforced rules: "
+		problems = append(problems, problem+firstFew(a.Exposed))
+	}
 	if notReported := slices.DeleteFunc(slices.Clone(a.NotReported), isFromOtherSite); len(notReported) > 0 {
 		const problem = "these instances have not reported their callers " +
 			"(they are new, or do TLS themselves and follow no rules): "

@@ -13,6 +13,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
@@ -54,6 +55,9 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	if err := r.identity.Validate(config); err != nil {
 		return err
 	}
+	if err := r.restrictToOwnUsers(&config); err != nil {
+		return err
+	}
 	if child != nil {
 		child.Env = append(child.Env, r.variables(config)...)
 	}
@@ -72,6 +76,9 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 		Identity:       r.identity.Name,
 		IdentityDir:    r.identity.Dir,
 		RefusePlain:    r.forward != "" && !r.allowPlain,
+	}
+	if r.withProxy || r.withIdentity {
+		sidecar.UseCacheDirectory(p, &sdkConfig)
 	}
 	apiclient.CommandOf(&sdkConfig).PrintsRegistrationState = r.registers()
 	sdk, err := p.Connection.SDKClient(sdkConfig)
@@ -217,8 +224,7 @@ func (r *runFlags) runRegistered(
 		config.CheckForwarder = r.checkForwarder
 	}
 	if child == nil {
-		process.KeepRegistered(ctx, config)
-		return nil
+		return process.KeepRegistered(ctx, config)
 	}
 	return process.Run(ctx, child, config)
 }
@@ -228,8 +234,9 @@ func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, pro
 	if i.Maintenance.Enabled {
 		fmt.Fprintf(p.Stderr, "muster: warning: the instance gets no calls, because it is %s\n", i.Problem())
 	}
-	if r.forward != "" {
-		r.warnIfExposed(p)
+	if exposed := i.Metadata[api.ExposedKey]; exposed != "" {
+		fmt.Fprintf(p.Stderr, "muster: warning: the application also listens at %s, so it will not start "+
+			"under enforced access rules; %s\n", exposed, r.loopbackAdvice())
 	}
 }
 

@@ -65,7 +65,7 @@ for an HTTP readiness probe: a TCP probe always passes, and a liveness probe wou
 
 Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the
 time of --drain to confirm that. For callers that can't, such as Traefik and DNS, add --shutdown-delay. If the process
-has a --port and ends without such a signal, 'muster why' shows how.
+has a --port and ends without such a signal, 'muster why' shows how. On Linux, the process is killed if this command is.
 
 The command ends as the process did: with the same exit status, or by the same signal. The status is 127 if COMMAND is
 not found, and 126 if it can't be executed. As the first process of a container, the command also reaps orphaned
@@ -77,12 +77,14 @@ no_proxy and NO_PROXY. See 'muster proxy --help'.
 
 With --identity, the command gets a certificate for the service, and the proxy calls with mutual TLS. If the cluster
 refuses the certificate, the application does not start. With --identity-dir, it starts when the files are there. If it
-accepts mutual TLS with these files, say so with --mtls.
+accepts mutual TLS with these files, say so with --mtls. On Linux, only root and the user of the application can
+connect to a proxy with an identity.
 
 With --forward, the command itself listens at --port. It accepts only mutual TLS there, follows 'muster enforce', and
 passes each connection on to the application. On Linux, these connections come from the network address of this
 machine, because many applications trust 127.0.0.1. The application is probed only until its port opens, and after it
-has refused a connection.
+has refused a connection. On Linux, the start fails if the application also listens on the network, unless
+--allow-plain admits everybody anyway.
 
 With the port 0, several versions can run on one machine with the same flags. For --port and --forward, the command
 then chooses a free port from 20000 to 29999, and the application must listen at the one in the variable PORT. For

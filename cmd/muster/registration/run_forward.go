@@ -3,6 +3,7 @@ package registration
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -10,12 +11,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/ports"
 	"github.com/musterhq/muster/internal/ipaddr"
 	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/proxy"
+	"github.com/musterhq/muster/registrar/process"
+	"github.com/musterhq/muster/registry"
 )
 
 // forwarderStop is how long callers may take to receive what a child has sent before it exited.
@@ -118,11 +122,27 @@ func (r *runFlags) expectedAddress(ctx context.Context, sdk *client.Client) stri
 }
 
 // checkForwarder is [process.Config.CheckForwarder].
-func (r *runFlags) checkForwarder(ctx context.Context, address string) error {
-	if err := checkIPVersion(r.application, address); err != nil {
+func (r *runFlags) checkForwarder(ctx context.Context, i *registry.Instance) error {
+	if err := checkIPVersion(r.application, i.Address); err != nil {
 		return err
 	}
-	return r.forwarder.Check(ctx)
+	if err := r.forwarder.Check(ctx); err != nil {
+		return err
+	}
+	exposed := strings.Join(r.exposedAddresses(), " and ")
+	if exposed == "" {
+		return nil
+	}
+	if !r.forwarder.AdmitsPlain() {
+		return fmt.Errorf("%w, because it listens at %s; %s", process.ErrExposed, exposed, r.loopbackAdvice())
+	}
+	// The port does no harm yet, but 'muster enforce' must know about it.
+	i.Metadata = maps.Clone(i.Metadata)
+	if i.Metadata == nil {
+		i.Metadata = map[string]string{}
+	}
+	i.Metadata[api.ExposedKey] = exposed
+	return nil
 }
 
 func (r *runFlags) stopForwarder(ctx context.Context) {
@@ -135,10 +155,9 @@ func (r *runFlags) stopForwarder(ctx context.Context) {
 	r.forwarder.Close(closing)
 }
 
-// warnIfExposed warns if the application also listens on the network, which bypasses the access rules.
-func (r *runFlags) warnIfExposed(p *cli.Program) {
+// exposedAddresses returns where the application also listens on the network.
+func (r *runFlags) exposedAddresses() (exposed []string) {
 	port := int(r.application.Port())
-	var exposed []string
 	for _, s := range sockets.ListeningAt(port) {
 		ip := s.Local.Addr()
 		isForwarder := port == r.instance.Port && net.ParseIP(r.instance.Address).Equal(ip.AsSlice())
@@ -147,9 +166,11 @@ func (r *runFlags) warnIfExposed(p *cli.Program) {
 			exposed = append(exposed, s.Local.String())
 		}
 	}
-	if len(exposed) > 0 {
-		fmt.Fprintf(p.Stderr, "muster: warning: the application also accepts connections at %s, "+
-			"without TLS and access rules; make it listen only at %s\n",
-			strings.Join(slices.Compact(exposed), " and "), r.application)
-	}
+	slices.Sort(exposed)
+	return slices.Compact(exposed)
+}
+
+func (r *runFlags) loopbackAdvice() string {
+	return fmt.Sprintf("make it listen only at %s, as with app.listen(port, '%[1]s') in Express, "+
+		"or the option bind, host or listen_addresses of other servers", r.application.Addr())
 }

@@ -33,7 +33,8 @@ type IdentityFlags struct {
 // AddTo adds --identity-dir and --identity-socket.
 func (f *IdentityFlags) AddTo(flags *pflag.FlagSet) {
 	flags.StringVar(&f.Dir, "identity-dir", "",
-		"directory in which tls.crt, tls.key and ca.crt are kept current, for other processes and for restarts")
+		"directory in which tls.crt, tls.key and ca.crt are kept current, for other processes and for restarts "+
+			"(default in systemd's $CACHE_DIRECTORY)")
 	flags.StringVar(&f.socket, "identity-socket", "",
 		"`path` of a Unix socket that serves the certificate with SPIFFE's Workload API")
 }

@@ -78,14 +78,16 @@ application with a proxy.`,
 			}
 			defer stopTracing()
 
-			sdk, err := p.Connection.SDKClient(client.Config{
+			sdkConfig := client.Config{
 				Caller:         caller,
 				CacheFile:      flags.CacheFile,
 				Logger:         logger,
 				TracerProvider: tracers,
 				Identity:       identity.Name,
 				IdentityDir:    identity.Dir,
-			})
+			}
+			UseCacheDirectory(p, &sdkConfig)
+			sdk, err := p.Connection.SDKClient(sdkConfig)
 			if err != nil {
 				return err
 			}

@@ -54,7 +54,8 @@ func (f *ProxyFlags) AddTo(flags *pflag.FlagSet, prefix, listen string) {
 		"longest wait for the response headers of an instance; with 0, only the policy of a service sets a limit")
 	cli.AllowZero(flags, prefix+"try-timeout")
 	flags.StringVar(&f.CacheFile, prefix+"cache-file", "",
-		"file for known instances and policies, for a start while the registry is down")
+		"file for known instances and policies, for a start while the registry is down "+
+			"(default in systemd's $CACHE_DIRECTORY)")
 }
 
 // Open returns the configuration of the flags, with open ports.

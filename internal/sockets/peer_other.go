@@ -1,0 +1,14 @@
+//go:build !linux
+
+package sockets
+
+import (
+	"errors"
+	"net"
+)
+
+// PeerUser returns [errors.ErrUnsupported], because only Linux tells who owns a TCP socket.
+func PeerUser(*net.TCPConn) (uid int, err error) { return 0, errors.ErrUnsupported }
+
+// CheckPeerUser returns [errors.ErrUnsupported].
+func CheckPeerUser(*net.TCPListener) error { return errors.ErrUnsupported }
