@@ -56,6 +56,7 @@ func TestFirstPartOfProductionGuideIsShort(t *testing.T) {
 type team struct {
 	*shell
 	guide    string
+	chat     *chat
 	visitors *visitors
 	killed   string // the name of the leader that was killed
 
@@ -71,12 +72,14 @@ func TestFirstWeek(t *testing.T) {
 	}
 	guide := strings.ReplaceAll(readPage(t, "docs/guides/production.md"), domainInGuide, domain)
 	sh := startBash(t, exec.CommandContext(t.Context(), "on", "workstation", "bash"))
+	chat := startChat(t)
+	guide = strings.ReplaceAll(guide, webhookInGuide, chat.url)
 	sh.triesOnce = true
 	sh.must("cd muster && sed -i s/" + domainInGuide + "/" + domain + "/ examples/production/edge/caddy/Caddyfile")
 	sh.runPage(guide)
 	sh.expect(`grep -c '"price"' visits.log`, "1200")
 
-	team := &team{shell: sh, guide: guide, visitors: startVisitors(t)}
+	team := &team{shell: sh, guide: guide, chat: chat, visitors: startVisitors(t)}
 	versions := strings.Fields(team.read("ssh app1 'cd /srv/shop && ls -dtr [0-9a-f]???????'"))
 	if len(versions) != 3 {
 		t.Fatalf("the guide has uploaded the versions %v, want three", versions)
@@ -96,6 +99,8 @@ func TestFirstWeek(t *testing.T) {
 		{"reboot a machine", func() { team.reboot("app3", "muster", "shop", "payments", "worker") }},
 		{"reboot a machine while all nodes are down", team.rebootWithoutNodes},
 		{"kill the leader", team.killLeader},
+		{"call as another user, and listen at all addresses", team.bypassRules},
+		{"hear of outages", team.hearOfOutages},
 		{"rotate tokens", team.rotateTokens},
 		{"find out what has happened", team.readHistory},
 		{"look at the rules and the monitoring", team.checkRulesAndMonitoring},
@@ -252,6 +257,48 @@ func (team *team) killLeader() {
 	team.must("ssh " + cluster.Leader + " systemctl kill --signal KILL muster")
 	team.await("ssh "+cluster.Leader+" systemctl show --value -p NRestarts -p ActiveState muster", "1 active")
 	team.await("muster cluster | head -n 1", clusterWorks)
+}
+
+func (team *team) bypassRules() {
+	team.expect(`ssh app1 'set -o pipefail
+		proxy=$(grep -hzo "^http_proxy=.*" /proc/$(pgrep -o -x gunicorn)/environ | tr -d "\0")
+		for user in root nobody; do runuser -u $user -- env $proxy curl -s http://payments/methods || echo refused; done'`,
+		`{"methods":...} refused`)
+
+	team.must(`sed -i.good 's/, "127.0.0.1")/)/' payments/payments.js`)
+	team.expect(deploy+"payments"+withStatus, "... bypasses mutual TLS and the access rules, because it listens at [::]:"+
+		"... app1: payments ... has failed, and the service runs ... again "+stoppedAtApp1)
+	team.must("mv payments/payments.js.good payments/payments.js")
+}
+
+// hearOfOutages stops the database. While that incident is open, it kills the leader and restarts all nodes.
+func (team *team) hearOfOutages() {
+	team.chat.await("notifications have started on app3")
+	team.chat.await("rollback shop ... rolled back: ... to the canary failed (100%)")
+	team.chat.await("crash shop ... app1 crashed at startup with status 3")
+	team.chat.await("crash payments ... app1 crashed at startup with status 1")
+	team.chat.forget()
+
+	team.must("ssh app2 systemctl stop postgresql")
+	start := time.Now()
+	const incident = "incident shop: ... of the calls began to fail, mostly with status 5xx..."
+	team.chat.await(incident)
+	team.t.Logf("the webhook has heard of the incident after %s", time.Since(start).Round(time.Second))
+
+	team.must(`ssh $(muster cluster -o json | sed -n 's/.*"leader": "\(app.\)".*/\1/p') systemctl kill --signal KILL muster`)
+	team.await("muster cluster | head -n 1", clusterWorks)
+	team.must("for m in app{1..3}; do ssh $m systemctl stop muster; done")
+	const unavailable = "cluster the Muster cluster is unavailable: ..."
+	team.chat.await(unavailable)
+	team.must("for m in app{1..3}; do ssh $m systemctl start --no-block muster; done")
+	const available = "resolved the Muster cluster is available again after ..."
+	team.chat.await(available)
+
+	team.must("ssh app2 systemctl start postgresql")
+	const resolved = "resolved shop: ... of the calls failed for ..."
+	team.chat.await(resolved)
+	team.chat.wantOnce(incident, unavailable, available, resolved)
+	team.visitors.forgive("POST /orders")
 }
 
 // rotateTokens runs the commands of the guide for the shop. The edge needs no restart, and the next

@@ -8,7 +8,7 @@ set -euo pipefail
 image=$1
 
 installed=ca-certificates,curl,dbus,iproute2,netbase,openssh-client,openssh-server,procps,sudo,systemd,systemd-sysv
-available=(caddy gunicorn nodejs postgresql prometheus python3-flask python3-psycopg2 python3-requests)
+available=(caddy gunicorn jq nodejs postgresql prometheus python3-flask python3-psycopg2 python3-requests)
 
 # An image from an older version of this script is built again.
 if cmp -s "$0" "$image/image.sh"; then
