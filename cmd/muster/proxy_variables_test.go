@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"net"
 	"os"
 	"strings"
@@ -22,6 +23,52 @@ func TestRunAddsLocalhostToNoProxy(t *testing.T) {
 		t.Setenv("NO_PROXY", test.upper)
 		run(t, "127.0.0.1:1", "run web --port 1 --proxy -- sh -c", `echo "$no_proxy $NO_PROXY"`).
 			want(exitOK, test.want+"\n")
+	}
+}
+
+func TestRunSendsJavaToTheProxy(t *testing.T) {
+	const local = "localhost|127.0.0.1|[::1]|127.*"
+	for _, test := range []struct{ options, noProxy, wantHosts string }{
+		{"", "", local},
+		{"-Xmx64m -Dhttp.proxyHost=company", "*", "*"},
+		{"", "jaeger:4318, .a.com,*.b.com", "jaeger|*.jaeger|a.com|*.a.com|b.com|*.b.com|" + local},
+		{"", "10.1.0.0/16,10.2.3.4/32,172.16.0.0/12,fd00::/8,[fd00::1]:80", "10.1.*|10.2.3.4|[fd00::1]|" + local},
+		{"", `"a b'`, "a|*.a|b|*.b|" + local},
+		{`-Dhttp.nonProxyHosts=old -Dhttp.nonProxyHosts="a | b*" -Xmx64m`, "", "a|b*|" + local},
+		{"-Dhttp.proxyHost=127.0.0.1 -Dhttp.proxyPort=1 -Dhttp.nonProxyHosts=" + local, "", local}, // nested
+	} {
+		t.Setenv("JAVA_TOOL_OPTIONS", test.options)
+		t.Setenv("no_proxy", test.noProxy)
+		t.Setenv("NO_PROXY", "")
+		address := testutil.FreeAddress(t)
+		host, port, _ := net.SplitHostPort(address)
+		want := fmt.Sprintf("%s -Dhttp.proxyHost=%s -Dhttp.proxyPort=%s -Dhttp.nonProxyHosts=%s\n",
+			test.options, host, port, test.wantHosts)
+		run(t, "127.0.0.1:1", "run web --proxy --proxy-listen "+address+" -- printenv JAVA_TOOL_OPTIONS").
+			want(exitOK, strings.TrimPrefix(want, " "))
+	}
+}
+
+func TestRunSendsNodeToTheProxyUnlessHTTPSCouldBreak(t *testing.T) {
+	for _, test := range []struct{ name, variable, listen, want string }{
+		{"by default", "", "127.0.0.1:0", "1"},
+		{"turned off", "NODE_USE_ENV_PROXY=0", "127.0.0.1:0", "0"},
+		{"empty", "NODE_USE_ENV_PROXY=", "127.0.0.1:0", ""},
+		{"with https_proxy", "https_proxy=company:3128", "127.0.0.1:0", "unset"},
+		{"with HTTPS_PROXY", "HTTPS_PROXY=http://company:3128", "127.0.0.1:0", "unset"},
+		{"on the network", "", "0.0.0.0:0", "unset"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			for _, name := range []string{"NODE_USE_ENV_PROXY", "https_proxy", "HTTPS_PROXY"} {
+				t.Setenv(name, "") // restores the variable after the test
+				_ = os.Unsetenv(name)
+			}
+			if name, value, ok := strings.Cut(test.variable, "="); ok {
+				t.Setenv(name, value)
+			}
+			line := "run web --proxy --proxy-listen " + test.listen + " -- sh -c"
+			run(t, "127.0.0.1:1", line, `echo "<${NODE_USE_ENV_PROXY-unset}>"`).want(exitOK, "<"+test.want+">\n")
+		})
 	}
 }
 

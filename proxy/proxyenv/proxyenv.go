@@ -19,17 +19,30 @@ import (
 const loopbackHosts = "localhost,127.0.0.1,::1,127.0.0.0/8"
 
 // ForApplication returns the variables that send an application to its proxy, except for calls to
-// localhost. Some applications read only one of the two spellings.
+// localhost. Some applications read only one of the two spellings, Java reads neither, and Node.js
+// reads them only on request.
 func ForApplication(listening net.Addr) []string {
 	address := *listening.(*net.TCPAddr)
+	isOnLoopback := address.IP.IsLoopback()
 	if address.IP.IsUnspecified() {
 		address.IP = net.IPv4(127, 0, 0, 1)
 	}
 	lower, upper := os.Getenv("no_proxy"), os.Getenv("NO_PROXY")
-	return []string{
+	variables := []string{
 		"http_proxy=http://" + address.String(), "HTTP_PROXY=http://" + address.String(),
 		"no_proxy=" + noProxy(lower, upper), "NO_PROXY=" + noProxy(upper, lower),
+		"JAVA_TOOL_OPTIONS=" + javaOptions(os.Getenv("JAVA_TOOL_OPTIONS"), address, noProxy(lower, upper)),
 	}
+
+	// NODE_USE_ENV_PROXY also affects HTTPS, which must keep working. Node.js would begin to follow
+	// https_proxy, and does not even start if that has no scheme. Without https_proxy, fetch sends
+	// HTTPS through our proxy, which connects to other hosts only if it listens on loopback.
+	hasHTTPSProxy := cmp.Or(os.Getenv("https_proxy"), os.Getenv("HTTPS_PROXY")) != ""
+	keepsHTTPS := isOnLoopback && !hasHTTPSProxy
+	if _, isSet := os.LookupEnv("NODE_USE_ENV_PROXY"); !isSet && keepsHTTPS {
+		variables = append(variables, "NODE_USE_ENV_PROXY=1")
+	}
+	return variables
 }
 
 // noProxy returns the new value for one spelling of no_proxy.
