@@ -3,7 +3,8 @@
 #
 #   install-tools.sh DIR TOOL...
 #
-# micromamba installs those in the table conda from conda-forge below DIR, and DIR/bin must be on PATH. apt installs the rest.
+# micromamba installs those in the tables conda and runtime from conda-forge below DIR, and DIR/bin must be on PATH. npm installs those
+# of the form npm:NAME@VERSION into DIR/node_modules, which needs node24. apt installs the rest.
 # promtool is unpacked from Debian's package into DIR/bin: conda-forge does not have it, and the package would start a Prometheus.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -15,19 +16,29 @@ declare -A conda=(
 	[goreleaser]=goreleaser=2
 	[kube-apiserver]=kubernetes-server=1.34 [kube-controller-manager]=kubernetes-server=1.34 [kube-scheduler]=kubernetes-server=1.34
 )
+# Each of these gets an environment of its own, so that versions can coexist. The values are the package and the path of its program.
+declare -A runtime=(
+	[node20]='nodejs=20 bin/node' [node24]='nodejs=24 bin/node' [node26]='nodejs=26 bin/node' [dotnet]='dotnet-sdk=10 lib/dotnet/dotnet'
+)
 declare -A debian=(
 	[busybox]=busybox-static [chromium]='chromium fonts-dejavu-core' [dig]=bind9-dnsutils [dnsmasq]=dnsmasq-base [ip]=iproute2
 	[mariadb]=mariadb-client-core [mariadbd]=mariadb-server-core [mkfs.ext4]=e2fsprogs [nft]=nftables [node]=nodejs
 	[pg_ctlcluster]=postgresql [apt-ftparchive]=apt-utils [ssh-keygen]=openssh-client [systemd-nspawn]=systemd-container
-	[ansible-playbook]=ansible-core
+	[ansible-playbook]=ansible-core [javac]=default-jdk-headless [php]=php-cli
 )
 
 present() {
 	local path
-	if [[ $1 == node-* ]]; then # Debian's package of a module
-		[[ -d /usr/share/nodejs/${1#node-} ]]
+	case $1 in
+	node-* | python3-* | php-* | lib*-java) # Debian's package of a library
+		[[ $(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null) == installed ]]
 		return
-	fi
+		;;
+	npm:*) # node_modules can also have another version, as a dependency of another package.
+		[[ $1 =~ npm:(.+)@ ]] && grep -qsF "\"${BASH_REMATCH[1]}\":" "$dir/package.json"
+		return
+		;;
+	esac
 	path=$(command -v "$1") || return
 	# Debian builds Prometheus without consul_sd.
 	[[ $1 != prometheus ]] || grep -qa hashicorp/consul/api "$path"
@@ -36,21 +47,27 @@ present() {
 packages=()
 conda_tools=()
 conda_packages=()
+runtimes=()
+npm_packages=()
 unpack_promtool=false
 for tool in ip "${@:2}"; do
 	if present "$tool"; then
 		continue
 	elif [[ $tool == promtool ]]; then
 		unpack_promtool=true
-	elif [[ -z ${conda[$tool]:-} ]]; then
+	elif [[ $tool == npm:* ]]; then
+		npm_packages+=("${tool#npm:}")
+	elif [[ -z ${conda[$tool]:-}${runtime[$tool]:-} ]]; then
 		read -ra names <<<"${debian[$tool]:-$tool}"
 		packages+=("${names[@]}")
-	elif command -v micromamba >/dev/null; then
-		conda_tools+=("$tool")
-		conda_packages+=("${conda[$tool]}")
-	else
+	elif ! command -v micromamba >/dev/null; then
 		echo "$tool is missing: put it or micromamba on PATH" >&2
 		exit 1
+	elif [[ -n ${runtime[$tool]:-} ]]; then
+		runtimes+=("$tool")
+	else
+		conda_tools+=("$tool")
+		conda_packages+=("${conda[$tool]}")
 	fi
 done
 
@@ -60,6 +77,17 @@ if ((${#conda_tools[@]})); then
 	micromamba "$action" -q -y -p "$dir/conda" --override-channels -c conda-forge "${conda_packages[@]}"
 	mkdir -p "$dir/bin"
 	ln -sf "${conda_tools[@]/#/../conda/bin/}" "$dir/bin/"
+fi
+
+for tool in "${runtimes[@]}"; do
+	read -r package program <<<"${runtime[$tool]}"
+	micromamba create -q -y -p "$dir/$tool" --override-channels -c conda-forge "$package"
+	mkdir -p "$dir/bin"
+	ln -sf "../$tool/$program" "$dir/bin/$tool"
+done
+
+if ((${#npm_packages[@]})); then
+	PATH=$dir/node24/bin:$PATH npm install --prefix "$dir" --ignore-scripts --no-audit --no-fund --loglevel error "${npm_packages[@]}"
 fi
 
 if ((${#packages[@]})) || $unpack_promtool; then

@@ -12,7 +12,8 @@ const proxy = new URL(process.env.http_proxy);
 const port = Number(process.argv[2]);
 const agent = new http.Agent({ keepAlive: true, timeout: 30_000 }); // closes idle connections before the proxy does
 
-// Calls a service. Node.js ignores http_proxy by default, so the call goes to the proxy with the service in the header Host.
+// Calls a service. Node.js before 22.21 ignores http_proxy, so the call goes to the proxy with the service in the header Host.
+// In later versions, fetch(`http://${service}${path}`) is enough.
 // The trace headers connect it with the incoming request.
 async function get(service, path, incoming) {
   const headers = { host: service };

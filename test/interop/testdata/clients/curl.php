@@ -1,0 +1,2 @@
+<?php
+curl_exec(curl_init($argv[1]));
