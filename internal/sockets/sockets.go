@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	"github.com/prometheus/procfs"
+
+	"github.com/musterhq/muster/internal/proctree"
 )
 
 // Socket is a TCP or UDP socket without a peer, in the network namespace of this process.
@@ -98,7 +100,7 @@ func SplitOwn(sockets []Socket) (own, others []Socket) {
 	if len(sockets) == 0 {
 		return nil, nil
 	}
-	return split(sockets, selfAndDescendants()...)
+	return split(sockets, proctree.Of(os.Getpid())...)
 }
 
 func split(sockets []Socket, processes ...procfs.Proc) (held, others []Socket) {
@@ -115,32 +117,4 @@ func split(sockets []Socket, processes ...procfs.Proc) (held, others []Socket) {
 		}
 	}
 	return held, others
-}
-
-// RunsAsUser reports whether this process or one of its descendants runs with an effective user ID.
-func RunsAsUser(uid int) bool {
-	const effective = 1 // in [procfs.ProcStatus.UIDs]
-	return slices.ContainsFunc(selfAndDescendants(), func(p procfs.Proc) bool {
-		status, err := p.NewStatus()
-		return err == nil && status.UIDs[effective] == uint64(uid)
-	})
-}
-
-func selfAndDescendants() []procfs.Proc {
-	self, err := procfs.Self()
-	if err != nil {
-		return nil
-	}
-	children := map[int][]procfs.Proc{}
-	processes, _ := procfs.AllProcs()
-	for _, p := range processes {
-		if stat, err := p.Stat(); err == nil && p.PID != self.PID {
-			children[stat.PPID] = append(children[stat.PPID], p)
-		}
-	}
-	found := []procfs.Proc{self}
-	for n := 0; n < len(found); n++ {
-		found = append(found, children[found[n].PID]...)
-	}
-	return found
 }

@@ -6,19 +6,20 @@ import (
 	"os"
 	"os/exec"
 	"os/signal"
-	"runtime"
 	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/proctree"
 )
 
 type childProcess struct {
-	command *exec.Cmd
-	signals chan os.Signal
-	witness interruptWitness
+	command     *exec.Cmd
+	signals     chan os.Signal
+	witness     interruptWitness
+	killOrphans func() // see [killOnExit]; nil if the system can't do that
 }
 
 var signalsToPassOn = []os.Signal{
@@ -26,34 +27,47 @@ var signalsToPassOn = []os.Signal{
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGCONT, syscall.SIGWINCH,
 }
 
-// startChild starts a child that shares the terminal and the process group of this process.
-// It starts none if ctx has ended, because the child would miss the signal that has ended it.
+// startChild starts a child. It starts none if ctx has ended, because the child would miss the signal that
+// has ended it. The caller must call [childProcess.wait], unless there is an error.
 //
-// Unless there is an error, the same goroutine must call [childProcess.wait]. Until then it is locked to its
-// thread, so that no other goroutine can end that thread; see [killWithThread].
+// In a terminal, the child shares the process group of this process, so that it can read input and job
+// control works. Otherwise it leads a group of its own on Linux, and the whole group ends with this process,
+// as in a container or under systemd.
 func startChild(ctx context.Context, command *exec.Cmd) (*childProcess, error) {
 	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
 	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits
 	// that only if nothing here listens for them.
 	notIgnored := slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)
 	signal.Notify(c.signals, notIgnored...)
-	c.witness.start(ctx)
-	runtime.LockOSThread()
-	killWithThread(command)
+
+	inTerminal := hasTerminal()
+	if inTerminal {
+		c.witness.start(ctx)
+	}
+	leadsGroup := canKillOrphans && !inTerminal
+	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: leadsGroup}
+
 	if err := ctx.Err(); err != nil {
 		c.release()
 		return nil, err
 	}
-	if err := c.command.Start(); err != nil {
+	if err := command.Start(); err != nil {
 		c.release()
 		return nil, &StartError{err}
 	}
+	target := command.Process.Pid
+	if leadsGroup {
+		target = -target
+	}
+	c.killOrphans, _ = killOnExit(target) // The application is more useful without this protection than not at all.
 	return c, nil
 }
 
-// release undoes the preparations of [startChild].
+// release undoes the preparations of [startChild], and kills the processes that the child has left behind.
 func (c *childProcess) release() {
-	runtime.UnlockOSThread()
+	if c.killOrphans != nil {
+		c.killOrphans()
+	}
 	c.witness.stop()
 	signal.Stop(c.signals)
 }
@@ -61,12 +75,25 @@ func (c *childProcess) release() {
 // terminateTimeout is how long a child gets between the SIGTERM and the SIGKILL of [childProcess.terminate].
 const terminateTimeout = 5 * time.Second
 
-// terminate stops the child without a drain. ctx must end when the child has exited.
+// terminate stops the child without a drain, and also its descendants, because a wrapper such as npm may not
+// forward the signal. It works only on Linux. ctx must end when the child has exited.
 func (c *childProcess) terminate(ctx context.Context) {
-	_ = c.command.Process.Signal(syscall.SIGTERM)
+	for _, p := range proctree.Of(c.command.Process.Pid) {
+		_ = syscall.Kill(p.PID, syscall.SIGTERM)
+	}
 	if concurrent.Sleep(ctx, terminateTimeout) {
 		_ = c.command.Process.Kill()
 	}
+}
+
+// hasReceived reports whether a terminal has sent a signal to the child as well as to this process.
+func (c *childProcess) hasReceived(ctx context.Context, s os.Signal) bool {
+	isFromKeyboard := s == syscall.SIGINT || s == syscall.SIGQUIT
+	if !isFromKeyboard || !c.witness.groupWasInterrupted(ctx) {
+		return false
+	}
+	group, err := syscall.Getpgid(c.command.Process.Pid) // Programs such as timeout leave the group.
+	return err == nil && group == syscall.Getpgrp()
 }
 
 // wait passes on signals until the child exits. Before it passes on the first SIGTERM or SIGINT, it
@@ -79,7 +106,7 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func(childRuns conte
 	var passingOn sync.WaitGroup
 	passingOn.Go(func() {
 		for s := range c.signals {
-			childHasIt := s == syscall.SIGINT && c.witness.groupWasInterrupted(ctx)
+			childHasIt := c.hasReceived(ctx, s)
 			if s == syscall.SIGTERM || s == syscall.SIGINT {
 				prepareStop()
 			}

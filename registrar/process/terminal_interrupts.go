@@ -8,13 +8,14 @@ import (
 	"syscall"
 )
 
-// witnessScript echoes its input until SIGINT terminates it. It survives the other signals that a
-// terminal or a shell sends to a job.
-const witnessScript = `trap '' HUP QUIT TERM TSTP TTIN TTOU USR1 USR2; exec cat`
+// witnessScript echoes its input until SIGINT or SIGQUIT terminates it. It survives the other
+// signals that a terminal or a shell sends to a job.
+const witnessScript = `ulimit -c 0; trap '' HUP TERM TSTP TTIN TTOU USR1 USR2; exec cat`
 
 // interruptWitness distinguishes Ctrl-C from 'kill -INT'. A terminal sends SIGINT to the whole process
 // group, so the child has received it already, and many applications skip their graceful shutdown after
-// a second one. A SIGINT that was sent only to this process must be forwarded.
+// a second one. A SIGINT that was sent only to this process must be forwarded. The same goes for
+// Ctrl-\ and SIGQUIT.
 //
 // Go does not expose the sender of a signal. So a small process in the same group acts as a witness: if
 // it has been terminated, the signal went to the whole group.
@@ -26,14 +27,19 @@ type interruptWitness struct {
 	output  io.Reader
 }
 
-// start starts a witness, unless this process has no controlling terminal or the system has no shell.
-func (w *interruptWitness) start(ctx context.Context) {
+// hasTerminal reports whether this process has a controlling terminal.
+func hasTerminal() bool {
 	terminal, err := os.Open("/dev/tty")
 	if err != nil {
-		return
+		return false
 	}
 	_ = terminal.Close()
+	return true
+}
 
+// start starts a witness, unless the system has no shell.
+func (w *interruptWitness) start(ctx context.Context) {
+	var err error
 	command := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", witnessScript)
 	if w.input, err = command.StdinPipe(); err != nil {
 		return
@@ -50,7 +56,8 @@ func (w *interruptWitness) start(ctx context.Context) {
 	}
 }
 
-// groupWasInterrupted reports whether the process group has received SIGINT since the previous call.
+// groupWasInterrupted reports whether the process group has received SIGINT or SIGQUIT since the
+// previous call.
 func (w *interruptWitness) groupWasInterrupted(ctx context.Context) bool {
 	if w.command == nil || w.isAlive() {
 		return false

@@ -36,13 +36,14 @@ func (k *keeper) awaitPort(ctx context.Context) bool {
 	})
 }
 
-// checkForwarder calls [Config.CheckForwarder], and aborts the run if the application is exposed.
+// checkForwarder calls [Config.CheckForwarder], and aborts the run if the application is exposed. It
+// then returns only when ctx has ended, so that nothing is retried or registered.
 func (k *keeper) checkForwarder(ctx context.Context) error {
 	err := k.CheckForwarder(ctx, &k.Instance)
 	if errors.Is(err, ErrExposed) {
 		k.exposure = err
 		k.abort(ctx)
-		<-ctx.Done() // Nothing is retried or registered any more.
+		<-ctx.Done()
 	}
 	return err
 }

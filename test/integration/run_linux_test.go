@@ -2,10 +2,12 @@ package integration
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -15,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/proctree"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -68,12 +71,37 @@ func (s *scriptUnderRun) signal(signal syscall.Signal) {
 	}
 }
 
+// The shell stands for a wrapper such as npm, and sleep for the server that has the port.
 func TestApplicationEndsWithAKilledRun(t *testing.T) {
 	t.Parallel()
-	run := prepareScript(t, "trap '' TERM; echo ready; exec sleep 60")
-	run.start()
-	run.signal(syscall.SIGKILL)
-	run.wantLine("")
+	const busy = "while :; do sleep 0.01; done"
+	const wrapper = "trap 'echo running' USR1; sleep 60 & echo ready; " + busy
+	_, terminal := openTerminal(t)
+	for _, c := range []struct {
+		signal   syscall.Signal
+		script   string
+		terminal *os.File
+	}{
+		{syscall.SIGKILL, "trap '' TERM; " + wrapper, nil},
+		{syscall.SIGTERM, wrapper, nil}, // The shell does not forward it.
+		{syscall.SIGKILL, `trap '' TERM HUP; trap 'echo running; exec sleep 60' USR1; echo ready; ` + busy, terminal},
+	} {
+		run := prepareScript(t, c.script)
+		run.SysProcAttr = &syscall.SysProcAttr{Setsid: true} // A supervisor has no terminal.
+		if c.terminal != nil {
+			run.useTerminal(c.terminal)
+		}
+		run.start()
+		run.signal(syscall.SIGUSR1) // It is forwarded when muster run has finished starting the script.
+		run.wantLine("running")
+		run.signal(c.signal)
+		run.wantLine("")
+	}
+}
+
+func (s *scriptUnderRun) useTerminal(terminal *os.File) {
+	s.Stdin = terminal
+	s.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 }
 
 // openTerminal returns both ends of a pseudoterminal.
@@ -101,8 +129,7 @@ func TestEachSignalReachesTheApplicationOnceInATerminal(t *testing.T) {
 	t.Parallel()
 	keyboard, terminal := openTerminal(t)
 	run := prepareScript(t, `for s in INT QUIT USR1; do trap "echo $s" $s; done; echo ready; while :; do read -r _; done`)
-	run.Stdin = terminal
-	run.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	run.useTerminal(terminal)
 	run.start()
 
 	// A shell may notice a signal only at its next command, so lines keep it busy.
@@ -119,14 +146,23 @@ func TestEachSignalReachesTheApplicationOnceInATerminal(t *testing.T) {
 		run.wantLine("USR1")
 	}
 	for range 3 {
-		// The application handles Ctrl-C first. Otherwise the kernel could merge it with a duplicate.
-		run.signal(syscall.SIGSTOP)
-		_, _ = keyboard.WriteString("\x03")
-		run.wantLine("INT")
-		run.signal(syscall.SIGCONT)
-		run.signal(syscall.SIGUSR1)
-		run.wantLine("USR1")
-
+		for key, name := range map[string]string{"\x03": "INT", "\x1c": "QUIT"} {
+			// The application handles the key first. Otherwise the kernel could merge its signal with a duplicate.
+			before := proctree.Of(run.Process.Pid)
+			run.signal(syscall.SIGSTOP)
+			_, _ = keyboard.WriteString(key)
+			run.wantLine(name)
+			run.signal(syscall.SIGCONT)
+			// SIGUSR1 could overtake a pending signal, so wait until the witness has been replaced.
+			testutil.Eventually(t, 30*time.Second, func() error {
+				if slices.Equal(proctree.Of(run.Process.Pid), before) {
+					return errors.New("muster run has not handled the signal")
+				}
+				return nil
+			})
+			run.signal(syscall.SIGUSR1)
+			run.wantLine("USR1")
+		}
 		run.signal(syscall.SIGINT)
 		wantOnce("INT")
 		run.signal(syscall.SIGQUIT)

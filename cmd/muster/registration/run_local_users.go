@@ -6,7 +6,9 @@ import (
 	"net"
 	"os"
 	"sync"
+	"time"
 
+	"github.com/musterhq/muster/internal/proctree"
 	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/proxy"
 )
@@ -28,32 +30,52 @@ func (r *runFlags) restrictToOwnUsers(config *proxy.Config) error {
 		return fmt.Errorf("the proxy can't tell which user connects to it (%w); allow AF_NETLINK, "+
 			"as in RestrictAddressFamilies of a systemd unit; or, %s", err, sharedProxyAdvice)
 	}
-	users := &ownUsers{known: map[int]bool{0: true, os.Geteuid(): true}}
+	users := &ownUsers{known: map[int]bool{0: true, os.Geteuid(): true}, searchedAt: map[int]time.Time{}}
 	config.Admit = users.admit
 	return nil
 }
 
-// ownUsers are root, the user of this process, and the users of its descendants, because an application
-// that starts as root often switches to another user.
+// searchInterval is the minimum time between two searches for the same user, so that refused connections
+// can't keep the proxy busy.
+const searchInterval = time.Second
+
+// ownUsers are root and the user of this process. If that is root, they also include the users of its
+// descendants, because an application that starts as root often switches to another user.
 type ownUsers struct {
-	mu    sync.Mutex
-	known map[int]bool // by user ID
+	mu         sync.Mutex
+	known      map[int]bool      // by user ID
+	searchedAt map[int]time.Time // when the descendants were last searched for a user
 }
 
 // admit is [proxy.Config.Admit].
 func (u *ownUsers) admit(conn *net.TCPConn) error {
 	uid, err := sockets.PeerUser(conn)
 	if err != nil {
-		return err
+		return fmt.Errorf("%w; %s", err, sharedProxyAdvice)
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	// Only a process that runs as root is likely to have such descendants, and the search reads all of /proc.
-	if !u.known[uid] && os.Geteuid() == 0 && sockets.RunsAsUser(uid) {
-		u.known[uid] = true
-	}
-	if !u.known[uid] {
+	if !u.include(uid) {
 		return fmt.Errorf("user %d is neither root nor the user of the application; %s", uid, sharedProxyAdvice)
 	}
 	return nil
+}
+
+func (u *ownUsers) include(uid int) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	maySearch := os.Geteuid() == 0 && time.Since(u.searchedAt[uid]) >= searchInterval
+	if !u.known[uid] && maySearch {
+		u.known[uid] = hasDescendantWithUser(uid)
+		u.searchedAt[uid] = time.Now()
+	}
+	return u.known[uid]
+}
+
+func hasDescendantWithUser(uid int) bool {
+	const effective = 1 // in [procfs.ProcStatus.UIDs]
+	for _, p := range proctree.Of(os.Getpid()) {
+		if status, err := p.NewStatus(); err == nil && status.UIDs[effective] == uint64(uid) {
+			return true
+		}
+	}
+	return false
 }
