@@ -74,10 +74,10 @@ type follower struct {
 	read        func(context.Context, apiclient.TransitionQuery) (historyResponse, error)
 	emit        func(api.HistoryEvent) error
 
-	cluster string    // to which index belongs
-	index   uint64    // up to which the history was read; 0 if the position is only known as readAt
+	// The position. Without an index, the next read begins at the user's --since, or else at readAt.
+	cluster string    // to which index belongs; empty before the first response
+	index   uint64    // up to which the history was read
 	readAt  time.Time // when the last successful read began, or else the start of the command
-	hasRead bool
 
 	failingSince time.Time // zero if the last read has succeeded
 	isDown       bool      // the outage was reported
@@ -97,7 +97,7 @@ func (f *follower) run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case !f.hasRead && isMistake(err):
+		case f.cluster == "" && isMistake(err):
 			return err
 		}
 		for _, e := range slices.Concat(f.outageEvents(began, err), events) {
@@ -131,7 +131,7 @@ func (f *follower) readNew(ctx context.Context) (events []api.HistoryEvent, err 
 	f.cluster = response.Cluster
 	f.index = list.Index
 	f.readAt = began
-	f.hasRead = true
+	f.query.Since = ""
 
 	maps.DeleteFunc(f.crashLoops, func(_ crashingProcess, l crashLoop) bool { return began.Sub(l.seen) > crashLoopGap })
 	for _, e := range slices.Backward(list.Events) {
@@ -148,11 +148,8 @@ func (f *follower) nextQuery() apiclient.TransitionQuery {
 	q := f.query
 	q.Linearizable = true
 	q.Limit = math.MaxInt32
-	switch {
-	case f.index != 0:
-		q.After = f.index
-		q.Since = ""
-	case f.hasRead || q.Since == "":
+	q.After = f.index
+	if q.After == 0 && q.Since == "" {
 		q.Since = time.Since(f.readAt).String() // A duration does not depend on the clock of this machine.
 	}
 	return q
@@ -178,7 +175,7 @@ func (f *follower) outageEvents(began time.Time, err error) []api.HistoryEvent {
 		return nil
 	}
 	f.isDown = true
-	return f.clusterEvent(f.failingSince, "the Muster cluster is unavailable: "+cli.ErrorMessage(err))
+	return f.clusterEvent(f.failingSince, "the Muster cluster is unavailable: "+err.Error())
 }
 
 func (f *follower) clusterEvent(since time.Time, message string) []api.HistoryEvent {
@@ -204,7 +201,10 @@ func (f *follower) isNews(e api.HistoryEvent) bool {
 }
 
 // crashingProcess identifies a crash loop.
-type crashingProcess struct{ service, id, version string }
+type crashingProcess struct {
+	service, id, version string
+	exit                 registry.Exit // zero if it is unknown
+}
 
 type crashLoop struct {
 	crashes int
@@ -218,11 +218,13 @@ func (f *follower) countCrashes(e api.HistoryEvent) (isNews bool) {
 	recorded := map[crashingProcess]int{} // The history counts only the crashes under 'muster run'.
 	for _, t := range e.Transitions {
 		process := crashingProcess{service: t.Service, id: t.Instance.ID, version: t.Instance.Version}
-		count := 1
-		if t.Instance.Exit != nil {
-			count = t.Instance.Exit.Count
+		switch exit := t.Instance.Exit; {
+		case exit != nil:
+			process.exit = exit.Exit
+			recorded[process] = max(recorded[process], exit.Count)
+		case t.Instance.NewProcess:
+			recorded[process] = 1
 		}
-		recorded[process] = max(recorded[process], count)
 	}
 	for process, count := range recorded {
 		before := f.crashLoops[process].crashes

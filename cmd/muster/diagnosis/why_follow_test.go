@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/registry"
 )
 
 const testOutageAfter = 10 * time.Second
@@ -195,10 +196,11 @@ func TestFollowContinuesInARecoveredCluster(t *testing.T) {
 }
 
 func crashOf(id string, n int, exit *api.Exit) api.HistoryEvent {
+	change := &api.InstanceChange{ID: id, Exit: exit, NewProcess: exit == nil}
 	return api.HistoryEvent{
 		Kind:        api.KindCrash,
 		Message:     fmt.Sprint(id, " ", n),
-		Transitions: []api.Transition{{Service: "shop", Instance: &api.InstanceChange{ID: id, Exit: exit}}},
+		Transitions: []api.Transition{{Service: "shop", Instance: change}},
 	}
 }
 
@@ -218,6 +220,8 @@ func TestFollowThinsOutACrashLoop(t *testing.T) {
 			time.Sleep(3 * time.Second)
 		}
 		h.want("crash  run 3", "crash  run 12")
+		h.add(crashOf("run", 16, &api.Exit{Exit: registry.Exit{Signal: "SIGKILL"}, Count: 1}))
+		h.want("crash  run 16")
 
 		time.Sleep(crashLoopGap)
 		h.add(crashOf("sdk", 121, nil))
