@@ -200,6 +200,21 @@ func TestApplicationOnTheNetworkDoesNotStart(t *testing.T) {
 	m.operator("discover web").wantError(exitNotFound)
 }
 
+func TestApplicationOnTheNetworkIsFoundWithoutProbes(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux lists its sockets")
+	}
+	m := startSecureMesh(t)
+	port := testutil.FreePorts(t, 0, 1)
+	line := fmt.Sprintf("run web --port %d --forward 127.0.0.1:%d --watch-port=false", port, port+1) + m.asOperator
+	c := start(t, m.addr, line+" -- sh -c", "sleep 0.5; echo started; exec sleep 60")
+	c.stdout.waitFor(t, "started")
+	exposed, err := net.Listen("tcp4", fmt.Sprint(":", port+1))
+	must(t, err)
+	defer exposed.Close()
+	c.wantStatus(exitFailed)
+}
+
 func TestApplicationOnTheNetworkIsToleratedOnlyDuringAMigration(t *testing.T) {
 	m := startSecureMesh(t)
 	address, line := m.exposedApplication()

@@ -38,11 +38,11 @@ type (
 // anyValue is INET_DIAG_NOCOOKIE, and also the set of all states.
 const anyValue = ^uint32(0)
 
-var errPeerGone = errors.New("the caller has closed the connection before its user could be determined")
+var errPeerGone = errors.New("the caller's user is unknown, probably because it has closed the connection already")
 
 // PeerUser returns the ID of the user who has opened the other end of a TCP connection. That end must be
-// in the same network namespace, and must still be open, because the kernel forgets the owner of a closed
-// socket. The kernel looks the socket up in a hash table, so the cost does not depend on the number of
+// in the same network namespace. If it is closed, there is usually an error, because the kernel soon forgets
+// its owner. The kernel looks the socket up in a hash table, so the cost does not depend on the number of
 // sockets. On other systems than Linux, the error is [errors.ErrUnsupported].
 func PeerUser(conn *net.TCPConn) (uid int, err error) {
 	ours := conn.LocalAddr().(*net.TCPAddr).AddrPort()
@@ -54,10 +54,13 @@ func PeerUser(conn *net.TCPConn) (uid int, err error) {
 		return 0, err
 	}
 
-	// A closed socket has no inode, and seems to belong to root. And once a connection is gone, the
-	// lookup can find a listener or a new connection with the same port, which another user may own.
+	// A closed socket has no inode, and seems to belong to root when the kernel has forgotten its owner.
+	isOwnerLost := peer.Inode == 0 && peer.UID == 0
+
+	// Once a connection is gone, the lookup can find a listener or a new connection with the same port,
+	// which another user may own.
 	connected := []uint8{unix.BPF_TCP_ESTABLISHED, unix.BPF_TCP_FIN_WAIT1, unix.BPF_TCP_FIN_WAIT2}
-	if peer.Inode == 0 || !slices.Contains(connected, peer.State) || wasReset(conn) {
+	if isOwnerLost || !slices.Contains(connected, peer.State) || wasReset(conn) {
 		return 0, errPeerGone
 	}
 	return int(peer.UID), nil

@@ -65,7 +65,7 @@ for an HTTP readiness probe: a TCP probe always passes, and a liveness probe wou
 
 Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the
 time of --drain to confirm that. For callers that can't, such as Traefik and DNS, add --shutdown-delay. If the process
-has a --port and ends without such a signal, 'muster why' shows how. On Linux, the process is killed if this command is.
+has a --port and ends without such a signal, 'muster why' shows how. On Linux, the process never outlives this command.
 
 The command ends as the process did: with the same exit status, or by the same signal. The status is 127 if COMMAND is
 not found, and 126 if it can't be executed. As the first process of a container, the command also reaps orphaned
@@ -73,12 +73,13 @@ processes. There it can't end by a signal, and exits with 128 plus the number of
 
 With --proxy, the application can call other services by name, such as http://payments/charge. The command then also
 runs a proxy until the process exits, and sets http_proxy and HTTP_PROXY for the process. It adds localhost to
-no_proxy and NO_PROXY. See 'muster proxy --help'.
+no_proxy and NO_PROXY. For Java and Node.js, it extends JAVA_TOOL_OPTIONS, and sets NODE_USE_ENV_PROXY unless
+https_proxy is set. See 'muster proxy --help'.
 
 With --identity, the command gets a certificate for the service, and the proxy calls with mutual TLS. If the cluster
 refuses the certificate, the application does not start. With --identity-dir, it starts when the files are there. If it
-accepts mutual TLS with these files, say so with --mtls. On Linux, only root and the user of the application can
-connect to a proxy with an identity.
+accepts mutual TLS with these files, say so with --mtls. On Linux, only root and the user of COMMAND can connect
+to a proxy with an identity.
 
 With --forward, the command itself listens at --port. It accepts only mutual TLS there, follows 'muster enforce', and
 passes each connection on to the application. On Linux, these connections come from the network address of this

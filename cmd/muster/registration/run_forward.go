@@ -6,6 +6,7 @@ import (
 	"maps"
 	"net"
 	"net/netip"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,14 +130,24 @@ func (r *runFlags) checkForwarder(ctx context.Context, i *registry.Instance) err
 	if err := r.forwarder.Check(ctx); err != nil {
 		return err
 	}
-	exposed := strings.Join(r.exposedAddresses(), " and ")
+	return r.checkExposure(i)
+}
+
+// checkExposure returns a [process.ErrExposed] if the application also listens on the network. While plain
+// callers are admitted anyway, it only records that in the metadata.
+func (r *runFlags) checkExposure(i *registry.Instance) error {
+	listening := sockets.ListeningAt(int(r.application.Port()))
+	isStarting := len(listening) == 0 && len(r.command) > 0 // Only --watch-port=false gets here that early.
+	if isStarting && !r.watchPort && runtime.GOOS == "linux" {
+		return fmt.Errorf("the application must listen at %s", r.application)
+	}
+	exposed := strings.Join(r.exposedAddresses(listening), " and ")
 	if exposed == "" {
 		return nil
 	}
 	if !r.forwarder.AdmitsPlain() {
 		return fmt.Errorf("%w, because it listens at %s; %s", process.ErrExposed, exposed, r.loopbackAdvice())
 	}
-	// The port does no harm yet, but 'muster enforce' must know about it.
 	i.Metadata = maps.Clone(i.Metadata)
 	if i.Metadata == nil {
 		i.Metadata = map[string]string{}
@@ -155,14 +166,18 @@ func (r *runFlags) stopForwarder(ctx context.Context) {
 	r.forwarder.Close(closing)
 }
 
-// exposedAddresses returns where the application also listens on the network.
-func (r *runFlags) exposedAddresses() (exposed []string) {
-	port := int(r.application.Port())
-	for _, s := range sockets.ListeningAt(port) {
+// exposedAddresses returns where the application listens on the network, given the sockets at its port.
+func (r *runFlags) exposedAddresses(listening []sockets.Socket) (exposed []string) {
+	own, _ := sockets.SplitOwn(listening)
+	for _, s := range listening {
 		ip := s.Local.Addr()
-		isForwarder := port == r.instance.Port && net.ParseIP(r.instance.Address).Equal(ip.AsSlice())
-		isOnNetwork := s.Network == "tcp" && !ip.IsLoopback()
-		if isOnNetwork && !isForwarder {
+		if s.Network != "tcp" || ip.IsLoopback() {
+			continue
+		}
+		isForwarder := int(s.Local.Port()) == r.instance.Port && net.ParseIP(r.instance.Address).Equal(ip.AsSlice())
+		// Another program can have the same port at one address, but not at all of them.
+		isOtherProgram := len(r.command) > 0 && !ip.IsUnspecified() && !slices.Contains(own, s)
+		if !isForwarder && !isOtherProgram {
 			exposed = append(exposed, s.Local.String())
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/cli"
 )
@@ -23,7 +25,7 @@ func UseCacheDirectory(p *cli.Program, config *client.Config) {
 		return
 	}
 	own := filepath.Join(directories[0], "muster-"+config.Caller)
-	if os.MkdirAll(own, 0o700) != nil {
+	if os.MkdirAll(own, 0o700) != nil || unix.Access(own, unix.W_OK) != nil {
 		return
 	}
 	if config.CacheFile == "" {
