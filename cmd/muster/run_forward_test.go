@@ -247,8 +247,8 @@ func TestCacheDirectoryOfSystemdLetsAServiceStartWithoutTheRegistry(t *testing.T
 	// The forwarder admits nobody without its certificate and its rules.
 	m.stopNode()
 	c = startCLI(t, p, line)
-	m.await(m.poster(&nethttp.Transport{DisableKeepAlives: true, ResponseHeaderTimeout: time.Second}, "http://"+address),
-		"200 caller")
+	plain := &nethttp.Transport{DisableKeepAlives: true, ResponseHeaderTimeout: time.Second}
+	m.await(m.poster(plain, "http://"+address), "200 caller")
 	c.stop(exitOK)
 }
 

@@ -248,26 +248,33 @@ func (team *team) rebootWithoutNodes() {
 	team.await("muster cluster | head -n 1", clusterWorks)
 }
 
-func (team *team) killLeader() {
+func (team *team) leader() string {
 	var cluster struct{ Leader string }
 	if err := json.Unmarshal([]byte(team.read("muster cluster -o json")), &cluster); err != nil {
 		team.t.Fatalf("read the status of the cluster: %v", err)
 	}
-	team.killed = cluster.Leader
-	team.must("ssh " + cluster.Leader + " systemctl kill --signal KILL muster")
-	team.await("ssh "+cluster.Leader+" systemctl show --value -p NRestarts -p ActiveState muster", "1 active")
+	return cluster.Leader
+}
+
+func (team *team) killLeader() {
+	team.killed = team.leader()
+	team.must("ssh " + team.killed + " systemctl kill --signal KILL muster")
+	team.await("ssh "+team.killed+" systemctl show --value -p NRestarts -p ActiveState muster", "1 active")
 	team.await("muster cluster | head -n 1", clusterWorks)
 }
 
 func (team *team) bypassRules() {
 	team.expect(`ssh app1 'set -o pipefail
 		proxy=$(grep -hzo "^http_proxy=.*" /proc/$(pgrep -o -x gunicorn)/environ | tr -d "\0")
-		for user in root nobody; do runuser -u $user -- env $proxy curl -s http://payments/methods || echo refused; done'`,
+		for user in root nobody; do
+			runuser -u $user -- env $proxy curl -s http://payments/methods || echo refused
+		done'`,
 		`{"methods":...} refused`)
 
 	team.must(`sed -i.good 's/, "127.0.0.1")/)/' payments/payments.js`)
-	team.expect(deploy+"payments"+withStatus, "... bypasses mutual TLS and the access rules, because it listens at [::]:"+
-		"... app1: payments ... has failed, and the service runs ... again "+stoppedAtApp1)
+	team.expect(deploy+"payments"+withStatus,
+		"... bypasses mutual TLS and the access rules, because it listens at [::]:"+
+			"... app1: payments ... has failed, and the service runs ... again "+stoppedAtApp1)
 	team.must("mv payments/payments.js.good payments/payments.js")
 }
 
@@ -285,7 +292,7 @@ func (team *team) hearOfOutages() {
 	team.chat.await(incident)
 	team.t.Logf("the webhook has heard of the incident after %s", time.Since(start).Round(time.Second))
 
-	team.must(`ssh $(muster cluster -o json | sed -n 's/.*"leader": "\(app.\)".*/\1/p') systemctl kill --signal KILL muster`)
+	team.must("ssh " + team.leader() + " systemctl kill --signal KILL muster")
 	team.await("muster cluster | head -n 1", clusterWorks)
 	team.must("for m in app{1..3}; do ssh $m systemctl stop muster; done")
 	const unavailable = "cluster the Muster cluster is unavailable: ..."

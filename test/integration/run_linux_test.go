@@ -128,7 +128,8 @@ func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 func TestEachSignalReachesTheApplicationOnceInATerminal(t *testing.T) {
 	t.Parallel()
 	keyboard, terminal := openTerminal(t)
-	run := prepareScript(t, `for s in INT QUIT USR1; do trap "echo $s" $s; done; echo ready; while :; do read -r _; done`)
+	run := prepareScript(t, `for s in INT QUIT USR1; do trap "echo $s" $s; done
+		echo ready; while :; do read -r _; done`)
 	run.useTerminal(terminal)
 	run.start()
 
@@ -215,8 +216,8 @@ func TestProxyWithAnIdentityAdmitsOnlyItsOwnUsers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			address := testutil.FreeAddress(t)
-			line := fmt.Sprintf("%s/muster run shop --addr %s --ca-file %[1]s/ca.crt --proxy --proxy-listen %[3]s %s --",
-				public, node.HTTP, address, c.flags)
+			const format = "%s/muster run shop --addr %s --ca-file %[1]s/ca.crt --proxy --proxy-listen %[3]s %s --"
+			line := fmt.Sprintf(format, public, node.HTTP, address, c.flags)
 			args := as(c.runAs, append(strings.Fields(line), c.command...)...)
 			run := prepareScript(t, "")
 			run.Path, _ = exec.LookPath(args[0])

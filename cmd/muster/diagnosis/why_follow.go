@@ -96,7 +96,7 @@ func (f *follower) run(ctx context.Context) error {
 		events, err := f.readNew(ctx)
 		switch {
 		case ctx.Err() != nil:
-			return nil
+			return nil //nolint:nilerr // An interrupt or a closed output is the normal way to end the command.
 		case f.cluster == "" && isMistake(err):
 			return err
 		}
