@@ -56,8 +56,10 @@ func runFollow(ctx context.Context, p *cli.Program, query apiclient.TransitionQu
 // followLine returns, for example, "2027-01-04 02:50:10  crash  shop 2.4: app1 crashed with SIGKILL".
 func followLine(e api.HistoryEvent) string {
 	at, kind := e.Time, string(e.Kind)
-	hasDuration := slices.Contains([]api.HistoryKind{api.KindIncident, api.KindFailover, api.KindCluster}, e.Kind)
-	if hasDuration && !e.Ongoing {
+	switch {
+	case e.Kind == api.KindCrash:
+		at = e.End // A crash loop may have begun long ago.
+	case e.Kind != api.KindRollback && !e.Ongoing:
 		at, kind = e.End, "resolved"
 	}
 	return fmt.Sprintf("%s  %s  %s", at.Local().Format(time.DateTime), kind, cli.SingleLine(messageOf(e)))
@@ -175,7 +177,11 @@ func (f *follower) outageEvents(began time.Time, err error) []api.HistoryEvent {
 		return nil
 	}
 	f.isDown = true
-	return f.clusterEvent(f.failingSince, "the Muster cluster is unavailable: "+err.Error())
+	problem := "the Muster cluster is unavailable: "
+	if errors.Is(err, api.ErrUnauthorized) {
+		problem = "no further events can be reported until the credentials are replaced: "
+	}
+	return f.clusterEvent(f.failingSince, problem+err.Error())
 }
 
 func (f *follower) clusterEvent(since time.Time, message string) []api.HistoryEvent {

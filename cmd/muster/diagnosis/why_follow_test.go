@@ -142,12 +142,15 @@ func TestFollowReportsAnOutageOnceAndMissesNothing(t *testing.T) {
 		h.fail(nil)
 		h.want() // That was an election.
 
-		for _, err := range []error{fault.ErrNoLeader, api.ErrUnauthorized} {
+		for err, problem := range map[error]string{
+			fault.ErrNoLeader:   "the Muster cluster is unavailable: ",
+			api.ErrUnauthorized: "no further events can be reported until the credentials are replaced: ",
+		} {
 			time.Sleep(time.Second)
 			h.fail(err)
 			h.rollBack("meanwhile")
 			time.Sleep(time.Hour - followInterval)
-			h.want("cluster  the Muster cluster is unavailable: " + err.Error())
+			h.want("cluster  " + problem + err.Error())
 			h.fail(nil)
 			h.want("resolved  the Muster cluster is available again after 1h0m0s", "rollback  meanwhile")
 			time.Sleep(time.Second)
