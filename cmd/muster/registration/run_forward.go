@@ -168,12 +168,11 @@ func (r *runFlags) stopForwarder(ctx context.Context) {
 
 // exposedAddresses returns where the application listens on the network, given the sockets at its port.
 func (r *runFlags) exposedAddresses(listening []sockets.Socket) (exposed []string) {
-	own, _ := sockets.SplitOwn(listening)
-	for _, s := range listening {
+	isHarmless := func(s sockets.Socket) bool { return s.Network != "tcp" || s.Local.Addr().IsLoopback() }
+	onNetwork := slices.DeleteFunc(listening, isHarmless)
+	own, _ := sockets.SplitOwn(onNetwork)
+	for _, s := range onNetwork {
 		ip := s.Local.Addr()
-		if s.Network != "tcp" || ip.IsLoopback() {
-			continue
-		}
 		isForwarder := int(s.Local.Port()) == r.instance.Port && net.ParseIP(r.instance.Address).Equal(ip.AsSlice())
 		// Another program can have the same port at one address, but not at all of them.
 		isOtherProgram := len(r.command) > 0 && !ip.IsUnspecified() && !slices.Contains(own, s)
