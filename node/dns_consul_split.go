@@ -4,22 +4,22 @@ import (
 	"iter"
 
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/standing"
+	"github.com/musterhq/muster/registry/versionrank"
 	"github.com/musterhq/muster/store/catalog"
 )
 
 // withoutSplit yields the instances of a service for the clients of DNS and of Consul's API. They
 // can't split their calls between versions, and they report none. So they see an instance as in
-// maintenance while a version with a better standing has a healthy instance.
+// maintenance while a version with a better rank has a healthy instance.
 func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	policy := s.Policy()
 	if policy == nil || len(policy.Split)+len(policy.Rollouts) == 0 {
 		return s.Instances()
 	}
-	best := standing.BestHealthy(policy, s.Instances())
+	best := versionrank.BestHealthy(policy, s.Instances())
 	return func(yield func(*registry.Instance) bool) {
 		for i := range s.Instances() {
-			if own := standing.Of(policy, i.Version()); own > best && !i.Maintenance.Enabled {
+			if own := versionrank.Of(policy, i.Version()); own > best && !i.Maintenance.Enabled {
 				i = new(*i)
 				i.Maintenance = registry.Maintenance{Enabled: true, Reason: reasonToHide(policy, own)}
 			}
@@ -30,9 +30,9 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	}
 }
 
-func reasonToHide(policy *registry.Policy, s standing.Standing) string {
+func reasonToHide(policy *registry.Policy, rank versionrank.Rank) string {
 	switch {
-	case s == standing.IsCapped:
+	case rank == versionrank.Capped:
 		return "its version is in the first step of its rollout; see 'muster rollout status'"
 	case len(policy.Split) == 0:
 		return "its version was rolled back; see 'muster rollout status'"

@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/node/story"
+	"github.com/musterhq/muster/node/timeline"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/history"
 )
@@ -33,7 +33,7 @@ func (v View) History(service, id string) ([]api.Transition, error) {
 	if _, err := v.state.Instance(service, id); err != nil && len(transitions) == 0 {
 		return nil, err
 	}
-	return story.Transitions(transitions), nil
+	return timeline.Transitions(transitions), nil
 }
 
 // Transitions returns the records that a query includes, up to the index of the view.
@@ -44,14 +44,14 @@ func (v View) Transitions(q history.Query) (api.TransitionList, error) {
 	if err != nil {
 		return api.TransitionList{}, err
 	}
-	list := api.TransitionList{Index: v.Index(), Transitions: story.Transitions(found.Records), More: found.More}
+	list := api.TransitionList{Index: v.Index(), Transitions: timeline.Transitions(found.Records), More: found.More}
 	if !found.CompleteSince.IsZero() {
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}
 	return list, nil
 }
 
-// HistoryEvents is like [View.Transitions], but returns events; see [story.Tell]. A limit of 0 means
+// HistoryEvents is like [View.Transitions], but returns events; see [timeline.Events]. A limit of 0 means
 // 100.
 func (v View) HistoryEvents(q history.Query) (api.HistoryEventList, error) {
 	// An incident or a failover can last through the whole period without a record in it.
@@ -60,7 +60,7 @@ func (v View) HistoryEvents(q history.Query) (api.HistoryEventList, error) {
 		return api.HistoryEventList{}, err
 	}
 	slices.Reverse(found.Records)
-	list := story.Tell(found.Records, story.Period{Since: q.Since, Until: q.Until}, cmp.Or(q.Limit, defaultEvents))
+	list := timeline.Events(found.Records, timeline.Period{Since: q.Since, Until: q.Until}, cmp.Or(q.Limit, defaultEvents))
 	list.Index = v.Index()
 	if found.CompleteSince.After(q.Since) {
 		list.CompleteSince = new(found.CompleteSince.UTC())

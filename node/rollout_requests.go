@@ -7,7 +7,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/node/rollout"
-	"github.com/musterhq/muster/node/story"
+	"github.com/musterhq/muster/node/timeline"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -70,7 +70,7 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 		Healthy:         versions[record.Version].Healthy,
 		BaselineHealthy: versions.Baseline(p.Rollouts).Healthy,
 		Reason:          record.Reason,
-		Message:         story.RolloutReason(record.Reason),
+		Message:         timeline.RolloutReason(record.Reason),
 	}
 	isRunning := record.State == registry.RolloutRunning
 	if isRunning {

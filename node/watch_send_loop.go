@@ -10,7 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/node/story"
+	"github.com/musterhq/muster/node/timeline"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
@@ -199,7 +199,7 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watc
 	if len(list.Records) == 0 {
 		return events, nil
 	}
-	body := api.TransitionList{Index: upTo, Transitions: story.Transitions(list.Records), More: list.More}
+	body := api.TransitionList{Index: upTo, Transitions: timeline.Transitions(list.Records), More: list.More}
 	e := watch.NewEvent(api.EventTransitions, body)
 	if len(events) == 0 {
 		e.Last = true

@@ -90,7 +90,7 @@ func wantNoSentences(t *testing.T, dir string) {
 			return err
 		}
 		if found := words.FindAllString(readText(t, path), 5); found != nil {
-			t.Errorf("%s contains %q: store codes and figures, and put them into words in node/story", path, found)
+			t.Errorf("%s contains %q: store codes and figures, and put them into words in node/timeline", path, found)
 		}
 		return nil
 	})

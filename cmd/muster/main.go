@@ -15,10 +15,10 @@ import (
 	"github.com/musterhq/muster/cmd/muster/diagnosis"
 	"github.com/musterhq/muster/cmd/muster/discovery"
 	"github.com/musterhq/muster/cmd/muster/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/quickstart"
 	"github.com/musterhq/muster/cmd/muster/registration"
 	"github.com/musterhq/muster/cmd/muster/release"
 	"github.com/musterhq/muster/cmd/muster/sidecar"
-	"github.com/musterhq/muster/cmd/muster/trial"
 	"github.com/musterhq/muster/registrar/process"
 )
 
@@ -89,8 +89,8 @@ func newRoot(p *cli.Program, startNode nodeadmin.StartFunc) *cobra.Command {
 	}
 
 	group("Try Muster",
-		trial.Demo(p),
-		trial.Dev(p, build.Version, startNode),
+		quickstart.Demo(p),
+		quickstart.Dev(p, build.Version, startNode),
 	)
 	group("Register services",
 		registration.Register(p),

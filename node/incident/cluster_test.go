@@ -13,7 +13,7 @@ import (
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
-	"github.com/musterhq/muster/node/story"
+	"github.com/musterhq/muster/node/timeline"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/history"
@@ -110,7 +110,7 @@ func (c *cluster) records() (records []*history.IncidentChange) {
 func (c *cluster) want(sentences ...string) {
 	c.t.Helper()
 	var got []string
-	for _, t := range story.Transitions(c.records()) {
+	for _, t := range timeline.Transitions(c.records()) {
 		got = append(got, strings.TrimPrefix(t.Message, t.Service+": "))
 	}
 	if !slices.Equal(got, sentences) {

@@ -11,7 +11,7 @@ import (
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/sitecopy"
-	"github.com/musterhq/muster/registry/standing"
+	"github.com/musterhq/muster/registry/versionrank"
 )
 
 // list returns the entries for the registrar, and the status of each chosen service. remote is nil if
@@ -96,9 +96,9 @@ func inBestStanding(v *view, name string) []*registry.Instance {
 		return nil
 	}
 	policy := v.services[name].policy
-	best := standing.BestHealthy(policy, slices.Values(instances))
+	best := versionrank.BestHealthy(policy, slices.Values(instances))
 	return slices.DeleteFunc(instances, func(i *registry.Instance) bool {
-		return standing.Of(policy, i.Version()) > best
+		return versionrank.Of(policy, i.Version()) > best
 	})
 }
 

@@ -4,7 +4,7 @@
 //
 // Records hold facts: codes, names and figures. They hold no message, because the nodes compare the
 // hashes of their states, and a node of the next release must arrive at the same bytes. Package
-// node/story turns records into messages when they are read. The only free text is what comes from
+// node/timeline turns records into messages when they are read. The only free text is what comes from
 // outside, such as the output of a check, and nothing may parse it.
 //
 // This package is part of the Muster server. It is not a stable API.

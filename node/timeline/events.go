@@ -1,4 +1,4 @@
-package story
+package timeline
 
 import (
 	"cmp"
@@ -54,10 +54,10 @@ func singleEvent(kind api.HistoryKind, r history.Record) event {
 	}
 }
 
-// Tell returns the newest events of a period, at most limit of them. If the period has a beginning,
+// Events returns the newest events of a period, at most limit of them. If the period has a beginning,
 // the limit applies to each kind, so that routine changes can't hide an incident. The records have the
 // oldest first, and must include those outside the period. The caller sets Index and CompleteSince.
-func Tell(records []history.Record, period Period, limit int) api.HistoryEventList {
+func Events(records []history.Record, period Period, limit int) api.HistoryEventList {
 	events := eventsOf(records, period)
 	slices.SortStableFunc(events, func(a, b event) int {
 		if order := a.begin.Compare(b.begin); order != 0 {

@@ -1,4 +1,4 @@
-package story
+package timeline
 
 import (
 	"fmt"
@@ -134,7 +134,7 @@ func (s *script) incident(d time.Duration) {
 func (s *script) tell(since, until time.Time, limit int) api.HistoryEventList {
 	records := s.index.Select(s.history, history.Query{UpTo: math.MaxUint64, Limit: math.MaxInt}).Records
 	slices.Reverse(records)
-	return Tell(records, Period{Since: since, Until: until}, limit)
+	return Events(records, Period{Since: since, Until: until}, limit)
 }
 
 // wantStory runs a script at midnight, an hour after version 1 has started as p1, p2, p3, q1 and r1. The story has a
