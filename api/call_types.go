@@ -190,15 +190,15 @@ func (s *ServiceCalls) Problem() string {
 		return ""
 	}
 
-	problem := Percent(s.Failed) + " of the calls fail"
+	problem := Percent(s.Failed) + " of calls are failing"
 	switch outliers := s.OutlierInstances(); {
 	case len(outliers) > 0:
-		return fmt.Sprintf("%s, and %s fails most (%s)", problem, outliers[0].ID, outliers[0].Cause)
+		return fmt.Sprintf("%s, most often on %s (%s)", problem, outliers[0].ID, outliers[0].Cause)
 	case len(s.Instances) > 0 && s.Instances[0].Failing:
 		// Open circuit breakers also make callers find no instance, so this cause comes first.
 		return fmt.Sprintf("%s (%s)", problem, s.Instances[0].Cause)
 	case s.Results[ResultNoInstance] > 0:
-		return problem + ", and callers found no instance"
+		return problem + "; callers found no available instance"
 	case len(s.Instances) > 0:
 		return fmt.Sprintf("%s (%s)", problem, s.Instances[0].Cause)
 	default:

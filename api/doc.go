@@ -1,7 +1,7 @@
-// Package api is the HTTP contract of Muster: its paths, headers, bodies and error codes as Go
-// types. Server, SDK and command line share it.
+// Package api defines Muster's HTTP API as Go types and constants: paths, headers, bodies and error
+// codes. It is shared by the server, the SDK and the CLI.
 //
-// A failed call returns a [Problem], which unwraps to the sentinel error of its [Code]. So
-// errors.Is gives the same result in the client as in the server, for example with
-// registry.ErrServiceNotFound.
+// A failed request returns a [Problem], which unwraps to the sentinel error for its [Code]. As a
+// result, errors.Is(err, registry.ErrServiceNotFound) and similar checks behave the same on the
+// client as on the server.
 package api

@@ -206,7 +206,7 @@ func ProblemFromError(err error) *Problem {
 		code := ErrorCode(err)
 		p = *NewProblem(code, err.Error())
 		if code == CodeInternal && !errors.Is(err, errInternal) {
-			p.Detail = "an internal error occurred; see the log of this node"
+			p.Detail = "an internal error occurred; see the node's log for details"
 		}
 	}
 	if op, ok := errors.AsType[*operation.Error](err); ok {
@@ -244,10 +244,14 @@ func ParseProblem(status int, body []byte) *Problem {
 	}
 }
 
-// Error returns the title and the details.
+// Error returns the title followed by the detail, or only the detail if it already begins with the
+// title.
 func (p *Problem) Error() string {
 	if p.Detail == "" {
 		return p.Title
+	}
+	if n := len(p.Title); len(p.Detail) >= n && strings.EqualFold(p.Detail[:n], p.Title) {
+		return p.Detail
 	}
 	return p.Title + ": " + p.Detail
 }

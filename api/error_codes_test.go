@@ -109,6 +109,9 @@ func TestErrorSurvivesEncoding(t *testing.T) {
 		if !strings.Contains(got.Error(), sent.Error()) {
 			t.Errorf("%s: %q has lost the detail %q", m.code, got, sent)
 		}
+		if title := strings.ToLower(m.title); strings.HasPrefix(strings.ToLower(got.Error()), title+": "+title) {
+			t.Errorf("%s: %q repeats the title", m.code, got)
+		}
 		if fault.IsUnknown(got) {
 			t.Errorf("%s: the outcome of a read is unknown", m.code)
 		}

@@ -4,25 +4,25 @@ info:
   version: 0.1.0
   summary: The HTTP API of Muster, a service registry.
   description: |
-    Every node of a cluster handles every call. [API concepts](api-concepts.md) explains the guarantees, with examples. This document leaves
-    out [Consul's API](consul.md), and the [dashboard](dashboard.md) at `/ui/`, to which `/` and `/ui` redirect. Links are
+    Any node in a cluster can handle any request. [API concepts](api-concepts.md) explains the guarantees, with examples. This document
+    does not cover [Consul's API](consul.md) or the [dashboard](dashboard.md) at `/ui/`, to which `/` and `/ui` redirect. Links are
     relative to `docs/reference` in Muster's source.
 
     - Bodies are JSON in UTF-8 with names in `snake_case`. `Content-Type` is `application/json`, another `application/...+json`, or absent;
       the type of `curl -d` is accepted too. Compressed bodies are refused.
     - Requests are parsed strictly. An unknown field or parameter (`Port` is not `port`), a duplicate field, an empty or wrongly repeated
-      parameter, and text after the JSON object are `invalid_request`. A field that is `null` counts as missing.
+      parameter, and text after the JSON object are `invalid_request`. A field that is `null` is treated as omitted.
     - Later versions may add fields to responses, and values to enumerations. Ignore those that you do not know.
-    - Limits for the length of a string count its bytes in UTF-8.
-    - Every path that has `GET` also has `HEAD`. Paths are never cleaned or redirected.
-    - Every request may have the header `Muster-Cluster`. It is listed only for writes, where it matters most.
+    - String length limits are measured in UTF-8 bytes.
+    - Every path that supports `GET` also supports `HEAD`. Paths are never cleaned or redirected.
+    - Every request may have the `Muster-Cluster` header. It is listed only for writes, where it matters most.
     - Every response has `Cache-Control: no-store` and `X-Content-Type-Options: nosniff`.
     - An insecure cluster needs no credentials. A [secure cluster](../guides/security.md) has HTTPS, and each call needs credentials with
       the permission that its description names.
   license: {name: Apache License 2.0, identifier: Apache-2.0}
 servers:
   - url: ..
-    description: The node that has served this document. The URL is relative, so it keeps the path prefix of a proxy.
+    description: The node that served this document. The URL is relative, so it preserves a proxy's path prefix.
   - url: http://127.0.0.1:7300
     description: The first node of `muster dev`.
 security:
@@ -33,11 +33,11 @@ tags:
   - {name: discovery, description: Find services and their instances.}
   - {name: instances, description: Register instances and keep them up to date.}
   - {name: watches, description: Follow changes as a stream of events.}
-  - {name: policies, description: 'Shares of versions, timeouts and retries for the calls to a service.'}
-  - {name: activity, description: 'What has changed, and who calls and watches a service.'}
+  - {name: policies, description: 'Traffic splits, timeouts and retries for calls to a service.'}
+  - {name: activity, description: 'Change history, and the callers and watchers of a service.'}
   - {name: cluster, description: Inspect and change the cluster itself.}
   - {name: tokens, description: Tokens and permissions in a secure cluster.}
-  - {name: identity, description: 'Certificates of services, and who has connected to a service.'}
+  - {name: identity, description: Service certificates and the callers that have connected to a service.}
   - {name: node, description: 'Probes, metrics and the OpenAPI document.'}
 
 paths:
@@ -45,9 +45,10 @@ paths:
     get:
       operationId: listServices
       tags: [discovery]
-      summary: List the services
+      summary: List services
       description: >-
-        Counts the matching instances of each service that the caller may read. Services without one are left out. Permission: any token.
+        Counts the matching instances of each service that the caller may read. Services with no matching instances are omitted. Permission:
+        any token.
       parameters:
         - $ref: '#/components/parameters/tag'
         - $ref: '#/components/parameters/zone'
@@ -107,9 +108,8 @@ paths:
       tags: [instances]
       summary: Register an instance
       description: >-
-        Like `PUT /v1/services/{service}/instances/{id}`, but the id is in the body, and is optional.
-        Permission: `write` on the service, and
-        `checks` for checks other than those of type `ttl`.
+        Like `PUT /v1/services/{service}/instances/{id}`, but the ID is optional and is given in the body. Permission: `write` on the
+        service, and `checks` for checks other than those of type `ttl`.
       parameters:
         - $ref: '#/components/parameters/again'
         - $ref: '#/components/parameters/If-Match'
@@ -134,7 +134,7 @@ paths:
       operationId: getInstance
       tags: [discovery]
       summary: Get an instance
-      description: 'Returns an instance with any status. Permission: `read` on the service.'
+      description: 'Returns the instance regardless of its status. Permission: `read` on the service.'
       parameters:
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -151,13 +151,13 @@ paths:
     put:
       operationId: registerAs
       tags: [instances]
-      summary: Register an instance with an id
+      summary: Register an instance with a given ID
       description: >-
-        Creates or replaces the instance, and renews its lease. The same document again changes nothing, not even `modify_index`. Replacing
-        keeps `maintenance` and `create_index`. It also keeps `reported` and the results of the checks whose target stays, unless the
-        address or the port changes, or the lease has expired: then they describe another process. A report that was sent with a
-        `registration_id` also ends when the instance is registered with another one. Permission: `write` on the service, and
-        `checks` for checks other than those of type `ttl`.
+        Creates or replaces the instance and renews its lease. Sending the same document again changes nothing, not even `modify_index`.
+        Replacing an instance preserves `maintenance` and `create_index`. It also preserves `reported` and the results of checks whose
+        target is unchanged, unless the address or port changes or the lease has expired, in which case they describe a different process. A
+        report sent with a `registration_id` is also cleared when the instance is registered with a different one. Permission: `write` on
+        the service, and `checks` for checks other than those of type `ttl`.
       parameters:
         - $ref: '#/components/parameters/again'
         - $ref: '#/components/parameters/If-Match'
@@ -188,17 +188,17 @@ paths:
         - name: registration_id
           in: query
           schema: {$ref: '#/components/schemas/RegistrationID'}
-          description: Fail with `superseded` if the instance has another one.
+          description: Fail with `superseded` if the instance has a different registration ID.
         - name: exit_status
           in: query
           schema: {type: integer, minimum: 0, maximum: 255}
           description: >-
-            The process has exited with this status, although nobody has told it to stop. The history shows that with the rule `exited`,
-            or with `start_failed` if the instance never was healthy.
+            The process exited unexpectedly with this status. The history records the exit under the `exited` rule, or under `start_failed`
+            if the instance never became healthy.
         - name: exit_signal
           in: query
           schema: {$ref: '#/components/schemas/Signal'}
-          description: Instead of `exit_status`, if a signal has terminated the process.
+          description: The signal that terminated the process. Use it instead of `exit_status`.
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -222,10 +222,10 @@ paths:
     post:
       operationId: reportFailedStart
       tags: [instances]
-      summary: Report a process that has exited before it was registered
+      summary: Report a process that exited before registering
       description: >-
-        Adds a transition with the rule `start_failed` to the [history](history.md). It changes no instance, not even one with the same
-        id. `muster run` sends it. Permission: `write` on the service.
+        Adds a transition with the `start_failed` rule to the [history](history.md). No instance is changed, even if one has the same ID.
+        This request is sent by `muster run`. Permission: `write` on the service.
       parameters:
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -246,7 +246,7 @@ paths:
     put:
       operationId: reportHealth
       tags: [instances]
-      summary: Report the health of an instance or of a check
+      summary: Report the health of an instance or check
       description: |
         A report that changes only the output is stored and changes no index. A status that is reported for a check lasts until the nodes
         get a different result.
@@ -275,14 +275,14 @@ paths:
     put:
       operationId: setMaintenance
       tags: [instances]
-      summary: Start or end a maintenance
+      summary: Enable or disable maintenance for an instance
       description: |
-        An instance in maintenance stays registered, but discovery leaves it out.
+        An instance in maintenance stays registered, but is excluded from discovery.
 
         If the instance is deregistered, by a client or after its lease, its maintenance is retained for 24 hours,
-        by the clock of the leader. A registration of the same service and id in this time continues it, and
+        by the clock of the leader. A registration of the same service and ID in this time continues it, and
         `{"enabled": false}` ends it. Retained maintenances are limited to 2 MiB, which is about 10,000 with short reasons. Beyond that,
-        the client that has started most of them loses its oldest. Permission: `write` on the service.
+        the oldest entry of the client with the most entries is dropped. Permission: `write` on the service.
       parameters:
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -291,7 +291,7 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/MaintenanceRequest'}}}
       responses:
         '200':
-          description: The instance. If the call has ended a retained maintenance, all fields but `service` and `id` are empty.
+          description: The instance. If the request ended a retained maintenance, all fields except `service` and `id` are empty.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/Instance'}}}
         '404': {$ref: '#/components/responses/InstanceNotFound'}
@@ -302,22 +302,22 @@ paths:
       - name: host
         in: path
         required: true
-        description: An IP address or a host name, as the instances have registered it, or the name of a cluster member.
+        description: An IP address or host name as registered by the instances, or the name of a cluster member.
         schema: {type: string}
     put:
       operationId: setHostMaintenance
       tags: [instances]
-      summary: Start or end the maintenance of a machine
+      summary: Enable or disable maintenance for a host
       description: >-
-        Covers all instances at the address, and those that the host has registered through Consul's API. Instances that register later
-        are covered too. It lasts until it is ended. An instance with a maintenance of its own keeps that. The call may be repeated.
-        Permission: `write` on the service `_hosts`.
+        Applies to all instances at the address, and to instances that the host registered through the Consul API, including any that
+        register later. Maintenance lasts until it is explicitly ended. An instance that is in maintenance individually keeps its own
+        setting. The request is idempotent. Permission: `write` on the service `_hosts`.
       parameters:
         - name: drain
           in: query
           description: >-
-            After a start, wait up to this time until all [acknowledging watches](api-concepts.md#acknowledging) of the services on the
-            host have confirmed it. More than `0s`, and at most `1m`.
+            When enabling maintenance, wait up to this long for all [acknowledging watches](api-concepts.md#acknowledging) of the host's
+            services to confirm it. Must be greater than `0s` and at most `1m`.
           schema: {$ref: '#/components/schemas/Duration'}
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -325,7 +325,7 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/MaintenanceRequest'}}}
       responses:
         '200':
-          description: The change is made, even if some watches have not confirmed it.
+          description: The change was applied, even if some watches have not confirmed it.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/HostMaintenanceResponse'}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -337,7 +337,7 @@ paths:
     post:
       operationId: heartbeat
       tags: [instances]
-      summary: Renew the lease of an instance
+      summary: Renew an instance's lease
       description: >-
         A retry is always safe. See [leases and heartbeats](api-concepts.md#leases-and-heartbeats). Permission: `write` on the service.
       parameters:
@@ -351,7 +351,7 @@ paths:
                 registration_id: {$ref: '#/components/schemas/RegistrationID'}
       responses:
         '204':
-          description: The lease is renewed, or the instance has none.
+          description: The lease was renewed, or the instance has no lease.
           headers: *headers
         '404': {$ref: '#/components/responses/InstanceNotFound'}
         '409': {$ref: '#/components/responses/WriteConflict'}
@@ -361,11 +361,11 @@ paths:
     post:
       operationId: heartbeats
       tags: [instances]
-      summary: Renew many leases, and report calls
+      summary: Renew leases in bulk and report calls
       description: >-
-        [Call reports](api-concepts.md#reporting-calls) count only if the request succeeds. After a request without a response, retry only
-        the heartbeats, because the calls could count twice. Without `instances`, the request needs no leader. Permission: `write` on the
-        service of each instance.
+        [Call reports](api-concepts.md#reporting-calls) are counted only if the request succeeds. If no response arrives, retry only the
+        heartbeats, because the calls could be counted twice. A request without `instances` does not require a leader. Permission: `write`
+        on the service of each instance.
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -382,8 +382,8 @@ paths:
     post:
       operationId: batch
       tags: [instances]
-      summary: Apply several operations, or none of them
-      description: 'Permission: for each operation, that of its own route.'
+      summary: Apply a batch of operations atomically
+      description: 'Permission: each operation requires the same permission as its own route.'
       parameters:
         - $ref: '#/components/parameters/again'
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -404,10 +404,10 @@ paths:
     get:
       operationId: listMaintenance
       tags: [discovery]
-      summary: List the instances in maintenance
+      summary: List instances in maintenance
       description: >-
-        The list that `muster maintenance` prints. Includes deregistered instances whose maintenance is retained. Shows the services that
-        the caller may read. Permission: any token.
+        Returns the list shown by `muster maintenance`, including deregistered instances whose maintenance is retained. Only services that
+        the caller may read are included. Permission: any token.
       parameters:
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -416,7 +416,7 @@ paths:
         - $ref: '#/components/parameters/cluster'
       responses:
         '200':
-          description: The instances, ordered by service and id.
+          description: The instances, ordered by service and ID.
           headers: *readHeaders
           content: {application/json: {schema: {$ref: '#/components/schemas/MaintenanceList'}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -425,13 +425,13 @@ paths:
     get:
       operationId: listPrometheusTargets
       tags: [discovery]
-      summary: List instances as targets of Prometheus
+      summary: List instances as Prometheus targets
       description: >-
         For `http_sd_configs`. The default of `status` is `any`. Shows the services that the caller may read. Permission: any token.
       parameters:
         - name: service
           in: query
-          description: Only these services. Needs `read` on each.
+          description: Return only these services. Requires `read` on each.
           schema: {type: array, items: {$ref: '#/components/schemas/Name'}}
         - $ref: '#/components/parameters/status'
         - $ref: '#/components/parameters/tag'
@@ -460,9 +460,9 @@ paths:
                       type: object
                       additionalProperties: {type: string}
                       description: >-
-                        The names begin with `__meta_muster_`: `service`, `id`, `address`, `port`, `zone`, `tags` (as `,a,b,`),
-                        `metadata_KEY`, and `health` (`healthy`, `unhealthy`, `unknown` or `maintenance`). In a key, `_` replaces all but
-                        letters and digits.
+                        Label names begin with `__meta_muster_`: `service`, `id`, `address`, `port`, `zone`, `tags` (as `,a,b,`),
+                        `metadata_KEY`, and `health` (`healthy`, `unhealthy`, `unknown` or `maintenance`). In a key, any character other
+                        than a letter or digit is replaced with `_`.
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/watch:
@@ -474,7 +474,7 @@ paths:
         A stream without a time limit: first the current state, then the changes. Set either `service` or `all`. The default of `status` is
         `any`. See [the protocol](api-concepts.md#watches).
 
-        The header `Accept` chooses one of the two formats; the default is server-sent events, and other types are `invalid_request`.
+        The `Accept` header chooses one of the two formats; the default is server-sent events, and other types are `invalid_request`.
         Generated clients often wait for the end of a body, so read this one as a stream. Permission: `read` on each named service.
       parameters:
         - name: service
@@ -489,23 +489,23 @@ paths:
         - $ref: '#/components/parameters/filter'
         - name: index
           in: query
-          description: Resume after the event with this id. Also send the `cluster` that the id is from.
+          description: Resume after the event with this ID. Also send the `cluster` that the ID came from.
           schema: {$ref: '#/components/schemas/Index'}
         - name: join
           in: query
           description: >-
-            Further services to watch. Each begins with a snapshot, even if the watch resumes. They count towards the limit of `service`,
-            and follow it in the `position` of an error.
+            Additional services to watch. Each begins with a snapshot, even when the watch is resumed. They count toward the limit for
+            `service`, and are numbered after its values in the `position` of an error.
           schema: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/Name'}}
         - name: checksum
           in: query
           description: >-
-            End the first set of events with a bookmark that has a [checksum](api-concepts.md#watches). It covers all instances of the
-            named services, whatever the other parameters select. Not with `all`.
+            End the first set of events with a bookmark that carries a [checksum](api-concepts.md#watches). The checksum covers all
+            instances of the named services, regardless of any filters. Cannot be combined with `all`.
           schema: {type: boolean}
         - name: Last-Event-ID
           in: header
-          description: Like `index`, and takes precedence. Browsers send it when they reconnect.
+          description: Like `index`, but takes precedence over it. Browsers send this header when they reconnect.
           schema: {$ref: '#/components/schemas/Index'}
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -524,7 +524,7 @@ paths:
         - {name: transitions, in: query, description: Also send events of type `transitions`., schema: {type: boolean}}
       responses:
         '200':
-          description: The stream. An error after its start ends it without a problem document.
+          description: The event stream. If an error occurs after the stream has started, it ends without a problem document.
           headers: *readHeaders
           content:
             application/x-ndjson:
@@ -541,15 +541,15 @@ paths:
     delete:
       operationId: endWatch
       tags: [watches]
-      summary: End an acknowledging watch
+      summary: Close an acknowledging watch
       description: >-
-        Says that the client no longer uses the data of the watch, so that drains do not wait for it. Permission: a token with the name of
-        the one that has opened the watch.
+        Indicates that the client no longer uses the watch's data, so drains do not wait for it. Permission: a token with the same name as
+        the one that opened the watch.
       responses:
         '204':
           description: Drains no longer wait for the watch.
           headers: *headers
-        '404': {$ref: '#/components/responses/Problem', description: '`watch_not_found`: the id is wrong.'}
+        '404': {$ref: '#/components/responses/Problem', description: '`watch_not_found`: the ID is wrong.'}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/watch/{id}/ack:
@@ -560,8 +560,8 @@ paths:
       tags: [watches]
       summary: Acknowledge events
       description: >-
-        Fails with `timeout` if the node that serves the watch does not respond. Permission: a token with the name of the one that has
-        opened the watch.
+        Fails with `timeout` if the node serving the watch does not respond. Permission: a token with the same name as the one that opened
+        the watch.
       requestBody:
         required: true
         content: {application/json: {schema: {$ref: '#/components/schemas/AckRequest'}}}
@@ -569,7 +569,7 @@ paths:
         '204':
           description: The acknowledgement is recorded.
           headers: *headers
-        '404': {$ref: '#/components/responses/Problem', description: '`watch_not_found`: the watch has ended, or the id is wrong.'}
+        '404': {$ref: '#/components/responses/Problem', description: '`watch_not_found`: the watch has ended, or the ID is wrong.'}
         '409': {$ref: '#/components/responses/Problem', description: '`conflict`: the watch has not received this index.'}
         default: {$ref: '#/components/responses/Problem'}
 
@@ -582,7 +582,7 @@ paths:
       tags: [activity]
       summary: List the transitions of an instance
       description: >-
-        The [history](api-concepts.md#history) stays for some time after a deregistration. `--public` does not open it.
+        The [history](api-concepts.md#history) is retained for some time after deregistration. `--public` does not grant access to it.
         Permission: `read` on the service.
       parameters:
         - $ref: '#/components/parameters/wait'
@@ -592,7 +592,7 @@ paths:
         - $ref: '#/components/parameters/cluster'
       responses:
         '200':
-          description: The transitions, the newest first.
+          description: The transitions, newest first.
           headers: *readHeaders
           content: {application/json: {schema: {$ref: '#/components/schemas/History'}}}
         '404':
@@ -604,17 +604,17 @@ paths:
     get:
       operationId: listTransitions
       tags: [activity]
-      summary: List the records of the history
+      summary: List history records
       description: >-
-        The [history](history.md) of the services that the caller may read, including instances and services that are gone.
-        With `index`, it waits for a later transition that matches. `--public` does not open the transitions.
-        Permission: any token; `metrics` adds the records of the cluster.
+        Returns the [history](history.md) of the services that the caller may read, including instances and services that no longer exist.
+        With `index`, the request waits for a later matching transition. `--public` does not grant access to transitions. Permission: any
+        token; `metrics` adds the records of the cluster.
       parameters:
-        - {name: service, in: query, description: Only this service. Needs `read` on it., schema: {$ref: '#/components/schemas/Name'}}
-        - {name: id, in: query, description: Only instances with this id., schema: {$ref: '#/components/schemas/Name'}}
+        - {name: service, in: query, description: Return only this service. Requires `read` on it., schema: {$ref: '#/components/schemas/Name'}}
+        - {name: id, in: query, description: Only instances with this ID., schema: {$ref: '#/components/schemas/Name'}}
         - $ref: '#/components/parameters/since'
         - $ref: '#/components/parameters/until'
-        - {name: limit, in: query, description: At most this many transitions., schema: {type: integer, minimum: 1, default: 1000}}
+        - {name: limit, in: query, description: The maximum number of transitions., schema: {type: integer, minimum: 1, default: 1000}}
         - $ref: '#/components/parameters/index'
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -623,7 +623,7 @@ paths:
         - $ref: '#/components/parameters/cluster'
       responses:
         '200':
-          description: The transitions, the newest first.
+          description: The transitions, newest first.
           headers: *readHeaders
           content: {application/json: {schema: {$ref: '#/components/schemas/TransitionList'}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -632,13 +632,14 @@ paths:
     get:
       operationId: listHistoryEvents
       tags: [activity]
-      summary: Tell what has happened
+      summary: List incidents, crashes, rollouts and other events
       description: >-
-        The [history](history.md) of the services that the caller may read, in the sentences of `muster why` and the dashboard. It includes
-        each incident that overlaps the period. `--public` does not open it. Permission: any token; `metrics` adds the events of the cluster.
+        Returns the [history](history.md) of the services that the caller may read, summarized as in `muster why` and the dashboard. Every
+        incident that overlaps the period is included. `--public` does not grant access to events. Permission: any token; `metrics` adds the
+        events of the cluster.
       parameters:
-        - {name: service, in: query, description: Only this service. Needs `read` on it., schema: {$ref: '#/components/schemas/Name'}}
-        - {name: id, in: query, description: Only instances with this id., schema: {$ref: '#/components/schemas/Name'}}
+        - {name: service, in: query, description: Return only this service. Requires `read` on it., schema: {$ref: '#/components/schemas/Name'}}
+        - {name: id, in: query, description: Only instances with this ID., schema: {$ref: '#/components/schemas/Name'}}
         - $ref: '#/components/parameters/since'
         - $ref: '#/components/parameters/until'
         - name: after
@@ -647,7 +648,9 @@ paths:
           schema: {type: integer, minimum: 0}
         - name: limit
           in: query
-          description: At most this many events. With `since` it applies to each kind, so that routine changes hide no incident.
+          description: >-
+            The maximum number of events. With `since`, the limit applies to each kind separately, so that routine changes cannot crowd out
+            incidents.
           schema: {type: integer, minimum: 1, default: 100}
         - $ref: '#/components/parameters/min_index'
         - $ref: '#/components/parameters/wait'
@@ -656,7 +659,7 @@ paths:
         - $ref: '#/components/parameters/cluster'
       responses:
         '200':
-          description: The events, the newest first.
+          description: The events, newest first.
           headers: *readHeaders
           content: {application/json: {schema: {$ref: '#/components/schemas/HistoryEventList'}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -680,18 +683,18 @@ paths:
     get:
       operationId: listCalls
       tags: [activity]
-      summary: List the calls between services
+      summary: List calls between services
       description: >-
-        Adds up the reports within a window. Shows a pair if the caller may read both names, and the totals of a service if the caller
-        may read it. Permission: any token.
+        Aggregates the call reports within a window. A pair of services is included if the caller may read both, and a service's totals are
+        included if the caller may read that service. Permission: any token.
       parameters:
         - name: window
           in: query
-          description: The time before now that the figures cover. At most `5m`, which is the default.
+          description: How far back the metrics reach. The default and maximum is `5m`.
           schema: {$ref: '#/components/schemas/Duration'}
         - name: service
           in: query
-          description: Only the calls from and to this service. Needs `read` on it.
+          description: Return only calls from and to this service. Requires `read` on it.
           schema: {$ref: '#/components/schemas/Name'}
       responses:
         '200':
@@ -704,7 +707,7 @@ paths:
     get:
       operationId: getCallSeries
       tags: [activity]
-      summary: Get the calls to services over time
+      summary: Get call metrics as time series
       description: |
         Calls count only if the token may also read the name in their `from`.
 
@@ -722,7 +725,7 @@ paths:
           schema: {type: array, minItems: 1, maxItems: 30, items: {$ref: '#/components/schemas/Name'}}
       responses:
         '200':
-          description: The calls of the last five minutes.
+          description: The calls in the last five minutes.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/CallSeries'}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -731,8 +734,8 @@ paths:
     get:
       operationId: listPolicies
       tags: [policies]
-      summary: List the policies
-      description: 'Shows the services that the caller may read, also those without instances. Permission: any token.'
+      summary: List policies
+      description: 'Lists the policies of the services that the caller may read, including services with no instances. Permission: any token.'
       parameters:
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -772,8 +775,8 @@ paths:
       tags: [policies]
       summary: Set the policy of a service
       description: >-
-        Creates or replaces the whole [policy](policy.md). The service need not exist. The same document again changes nothing, not even
-        `modify_index`. Permission: `write` on the service.
+        Creates or replaces the whole [policy](policy.md). The service need not exist. Sending the same document again changes nothing, not
+        even `modify_index`. Permission: `write` on the service.
       parameters:
         - &policyDrain
           name: drain
@@ -806,8 +809,8 @@ paths:
       tags: [policies]
       summary: Delete the policy of a service
       description: >-
-        Permission: `write` on the service. The access rules stay if they are enforced, or if the caller is no operator.
-        Automatic rollouts stay enabled, and keep their verdicts.
+        Permission: `write` on the service. Access rules are kept if they are enforced or if the caller is not an operator. Automatic
+        rollouts stay enabled and keep their verdicts.
       parameters:
         - *policyDrain
         - $ref: '#/components/parameters/If-Match'
@@ -828,7 +831,7 @@ paths:
     get:
       operationId: getRollout
       tags: [policies]
-      summary: Get the rollout of a version
+      summary: Get the rollout status of a version
       description: >-
         The policy field `auto_rollout` enables [rollouts](rollouts.md), and the first healthy instance of a new version
         starts one. Permission: `read` on the service, by a token or a certificate.
@@ -860,10 +863,10 @@ paths:
     post:
       operationId: abortRollout
       tags: [policies]
-      summary: Reject a version
+      summary: Abort a rollout and reject the version
       description: >-
-        Rejects the canary or an accepted version, which then gets calls only if no other version is healthy. Nothing
-        changes if it is already rejected. Permission: `write` on the service.
+        Rejects the canary or an accepted version, which then receives traffic only if no other version is healthy. Has no effect if the
+        version is already rejected. Permission: `write` on the service.
       parameters:
         - *policyDrain
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -886,10 +889,10 @@ paths:
     post:
       operationId: promoteRollout
       tags: [policies]
-      summary: Accept a version
+      summary: Promote a version
       description: >-
-        Accepts the canary or a rejected version at once. Nothing changes if it is already accepted. Permission: `write`
-        on the service.
+        Accepts the canary or a rejected version immediately. Has no effect if the version is already accepted. Permission: `write` on the
+        service.
       parameters:
         - *policyDrain
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -911,10 +914,10 @@ paths:
     post:
       operationId: retryRollout
       tags: [policies]
-      summary: Give a rejected version another rollout
+      summary: Retry the rollout of a rejected version
       description: >-
-        Forgets a rejected version, so that its rollout starts as soon as it has a healthy instance. Nothing changes if
-        it is the canary. Permission: `write` on the service.
+        Clears the rejection of a version, so that a new rollout starts as soon as the version has a healthy instance. Has no effect on the
+        current canary. Permission: `write` on the service.
       parameters:
         - *policyDrain
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -924,7 +927,7 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/RolloutRequest'}}}
       responses:
         '200':
-          description: The version is the canary, or new again.
+          description: The version is now the canary, or is treated as new again.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/RolloutResponse'}}}
         '404': *noRollout
@@ -935,14 +938,15 @@ paths:
     get:
       operationId: getCluster
       tags: [cluster]
-      summary: Describe the cluster
+      summary: Get the cluster status
       description: >-
-        All members as this node sees them. It asks each for its status, for half a second at most, and needs no leader. Permission: any
-        token.
+        Returns all members as seen by this node, which queries each for its status and waits up to half a second. Does not require a
+        leader. Permission: any token.
       parameters:
         - name: addresses
           in: query
-          description: Respond with `ClusterAddresses`, and ask no other node. Use it to look for nodes regularly, as the SDK does.
+          description: >-
+            Respond with `ClusterAddresses` without contacting other nodes. Use this for periodic node discovery, as the SDK does.
           schema: {type: boolean}
       responses:
         '200':
@@ -958,10 +962,10 @@ paths:
     post:
       operationId: initCluster
       tags: [cluster]
-      summary: Form a new cluster
+      summary: Bootstrap a new cluster
       description: >-
-        Forms a cluster of the nodes that wait for one and have found each other, whatever number of voters they expect. Send it to any of
-        them. Permission: `operator`.
+        Forms a cluster from the nodes that are waiting to bootstrap and have discovered each other, regardless of how many voters they
+        expect. Send the request to any of them. Permission: `operator`.
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/InitClusterRequest'}}}
       responses:
@@ -978,8 +982,8 @@ paths:
     get:
       operationId: getSelf
       tags: [cluster]
-      summary: Describe a node as it sees itself
-      description: 'Works at any time. Permission: any token.'
+      summary: Get a node's own view of its status
+      description: 'Available regardless of the node''s state. Permission: any token.'
       parameters:
         - $ref: '#/components/parameters/node'
       responses:
@@ -994,9 +998,10 @@ paths:
     get:
       operationId: diagnose
       tags: [cluster]
-      summary: Have a node measure its disk and contact the others
+      summary: Run disk and connectivity diagnostics on a node
       description: >-
-        For [`muster doctor`](../guides/monitoring.md#checking-a-cluster). Takes up to 3 s, and needs no leader. Permission: `operator`.
+        Used by [`muster doctor`](../guides/monitoring.md#checking-a-cluster). Takes up to 3 s and does not require a leader. Permission:
+        `operator`.
       parameters:
         - $ref: '#/components/parameters/node'
       responses:
@@ -1011,17 +1016,17 @@ paths:
     get:
       operationId: listClusterEvents
       tags: [cluster]
-      summary: List the events of the cluster
+      summary: List cluster events
       description: >-
-        The events come from the memory of the reachable node that has run longest, and begin with its start. The call needs no leader.
-        The last 500 events are kept. Permission: `metrics`.
+        Events come from the memory of the longest-running reachable node, and go back to when it started. The last 500 events are kept.
+        Does not require a leader. Permission: `metrics`.
       parameters:
         - $ref: '#/components/parameters/since'
         - $ref: '#/components/parameters/until'
-        - {name: limit, in: query, description: At most this many of the newest events., schema: {type: integer, minimum: 1}}
+        - {name: limit, in: query, description: 'The maximum number of events, starting with the newest.', schema: {type: integer, minimum: 1}}
       responses:
         '200':
-          description: The events, the newest first.
+          description: The events, newest first.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/ClusterEventList'}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -1030,24 +1035,24 @@ paths:
     post:
       operationId: transferLeadership
       tags: [cluster]
-      summary: Transfer the leadership
-      description: 'Writes that arrive during the transfer wait. Permission: `operator`.'
+      summary: Transfer leadership
+      description: 'Writes that arrive during the transfer wait for it to finish. Permission: `operator`.'
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
         content: {application/json: {schema: {$ref: '#/components/schemas/TransferRequest'}}}
       responses:
         '200':
-          description: The new leader leads.
+          description: Leadership was transferred.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/TransferResponse'}}}
         '404': {$ref: '#/components/responses/NodeNotFound'}
-        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: the node can''t lead, or several nodes have the name.'}
+        '409': {$ref: '#/components/responses/Problem', description: '`conflict`: the node cannot become the leader, or several nodes share the name.'}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/cluster/nodes/{id}:
     parameters:
-      - {name: id, in: path, required: true, description: The name or the Raft id of the node., schema: {type: string}}
+      - {name: id, in: path, required: true, description: The name or the Raft ID of the node., schema: {type: string}}
     delete:
       operationId: removeNode
       tags: [cluster]
@@ -1068,8 +1073,8 @@ paths:
         '409':
           $ref: '#/components/responses/Problem'
           description: >-
-            `conflict`: the cluster would lose its majority or its last voter, or several nodes have the name. In the last case, the detail
-            lists their Raft ids.
+            `conflict`: the cluster would lose quorum or its last voter, or several nodes share the name. In the last case, the detail lists
+            their Raft IDs.
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/cluster/snapshot:
@@ -1078,14 +1083,14 @@ paths:
       tags: [cluster]
       summary: Save a snapshot
       description: >-
-        Unlike other reads, it is linearizable by default. With `stale` or `max_stale`, the node sends its own state and needs no leader.
-        Permission: `backup`.
+        Unlike other reads, this one is linearizable by default. With `stale` or `max_stale`, the node sends its local state and does not
+        require a leader. Permission: `backup`.
       parameters:
         - name: stale
           in: query
           description: >-
-            Accept a state of any age. `?stale` needs no value. It also works on a node that has not caught up since its start, unless it
-            has no instances (`not_ready`).
+            Accept state of any age. `?stale` requires no value. This also works on a node that has not caught up since it started, unless
+            the node has no instances (`not_ready`).
           schema: {type: boolean}
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -1128,10 +1133,11 @@ paths:
     post:
       operationId: issueCertificate
       tags: [identity]
-      summary: Get a certificate for a service
+      summary: Issue a certificate for a service
       description: >-
-        Any node signs, also without a leader, and stores nothing. The certificate has the URI `spiffe://CLUSTER/service/NAME`. A name that is a
-        DNS label also gets the DNS names `NAME` and `NAME.service.muster`. Permission: `identity` on the service.
+        Any node can sign the certificate, even without a leader, and nothing is stored. The certificate contains the URI
+        `spiffe://CLUSTER/service/NAME`. If the name is a valid DNS label, the certificate also contains the DNS names `NAME` and
+        `NAME.service.muster`. Permission: `identity` on the service.
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -1153,8 +1159,10 @@ paths:
     get:
       operationId: getAccess
       tags: [identity]
-      summary: List who has connected to a service
-      description: 'What its instances have reported to any node, and what the access rules mean for each caller. Permission: `write` on the service.'
+      summary: List callers that have connected to a service
+      description: >-
+        Returns the callers that the service's instances have reported to any node, and how the access rules apply to each. Permission:
+        `write` on the service.
       parameters:
         - $ref: '#/components/parameters/wait'
         - $ref: '#/components/parameters/min_index'
@@ -1166,14 +1174,14 @@ paths:
           description: The rules and the callers.
           headers: *readHeaders
           content: {application/json: {schema: {$ref: '#/components/schemas/ServiceAccess'}}}
-        '404': {$ref: '#/components/responses/Problem', description: '`service_not_found`: it has neither instances nor access rules.'}
+        '404': {$ref: '#/components/responses/Problem', description: '`service_not_found`: the service has neither instances nor access rules.'}
         default: {$ref: '#/components/responses/Problem'}
 
   /v1/me:
     get:
       operationId: getMe
       tags: [tokens]
-      summary: Show the name and the permissions of the caller
+      summary: Get the caller's name and permissions
       description: 'In an insecure cluster, every caller is `anonymous` and has all permissions. Permission: any token.'
       responses:
         '200':
@@ -1186,7 +1194,7 @@ paths:
     get:
       operationId: listTokens
       tags: [tokens]
-      summary: List the tokens
+      summary: List tokens
       description: 'Includes expired tokens. Permission: `operator`.'
       responses:
         '200':
@@ -1199,7 +1207,7 @@ paths:
       tags: [tokens]
       summary: Create a token
       description: >-
-        Takes no idempotency key, because the secret is returned only once. After an unknown outcome, look for the
+        Does not accept an idempotency key, because the secret is returned only once. After an unknown outcome, look for the
         [token](../guides/security.md#tokens) in the list and revoke it. Permission: `operator`.
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
@@ -1221,7 +1229,7 @@ paths:
       operationId: revokeToken
       tags: [tokens]
       summary: Revoke a token
-      description: 'Also ends its watches and long polls. Permission: `operator`.'
+      description: 'Also closes the token''s watches and long polls. Permission: `operator`.'
       parameters:
         - $ref: '#/components/parameters/Muster-Cluster'
       responses:
@@ -1229,19 +1237,19 @@ paths:
           description: The revoked token.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/Token'}}}
-        '404': {$ref: '#/components/responses/Problem', description: '`token_not_found`: no token has the id.'}
+        '404': {$ref: '#/components/responses/Problem', description: '`token_not_found`: there is no token with this ID.'}
         default: {$ref: '#/components/responses/Problem'}
 
   /healthz:
     get:
       operationId: getHealthz
       tags: [node]
-      summary: Check that the process works
-      description: Does not depend on a leader, so it suits a liveness probe.
+      summary: Check liveness
+      description: Does not depend on a leader, which makes it suitable as a liveness probe.
       security: []
       responses:
         '200':
-          description: The process responds.
+          description: The process is alive.
           headers: *headers
           content: {application/json: {schema: {type: object, required: [status], properties: {status: {type: string, const: ok}}}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -1250,33 +1258,33 @@ paths:
     get:
       operationId: getReadyz
       tags: [node]
-      summary: Check that the node is ready
+      summary: Check readiness
       description: >-
-        A node is ready if it knows a leader, has caught up and, unless it is a read replica, has its vote. See
+        A node is ready if it knows the leader, has caught up, and is a voter or a read replica. See
         [Health](../guides/run-a-cluster.md#health).
       security: []
       parameters:
         - name: without_leader
           in: query
-          description: A node that was ready stays so while it finds no leader, because it still serves reads.
+          description: Keep reporting a previously ready node as ready while it has no leader, because it still serves reads.
           schema: {type: boolean}
       responses:
         '200':
           description: The node is ready.
           headers: *headers
           content: {application/json: {schema: {type: object, required: [status], properties: {status: {type: string, const: ready}}}}}
-        '503': {$ref: '#/components/responses/Problem', description: The node is not ready. The detail says why.}
+        '503': {$ref: '#/components/responses/Problem', description: The node is not ready. The detail gives the reason.}
         default: {$ref: '#/components/responses/Problem'}
 
   /metrics:
     get:
       operationId: getMetrics
       tags: [node]
-      summary: Get the metrics of the node
+      summary: Get node metrics
       description: 'Permission: `metrics`.'
       responses:
         '200':
-          description: The metrics in the format of Prometheus.
+          description: The metrics in Prometheus format.
           headers: *headers
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -1285,13 +1293,13 @@ paths:
     get:
       operationId: getServiceMetrics
       tags: [discovery]
-      summary: Get the metrics of the services
+      summary: Get service metrics
       description: >-
-        The instances and the recent calls of each service, for the whole cluster. Fails with `too_stale` if the state of the node may be
-        more than 5 s old. Shows the services that the caller may read. Permission: any token.
+        Reports the instances and recent calls of each service across the whole cluster. Fails with `too_stale` if the node's state may be
+        more than 5 s old. Only services that the caller may read are included. Permission: any token.
       responses:
         '200':
-          description: The metrics in the format of Prometheus.
+          description: The metrics in Prometheus format.
           headers: *readHeaders
           content: {text/plain: {schema: {type: string}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -1304,7 +1312,7 @@ paths:
       security: []
       responses:
         '200':
-          description: The API of the version that the node runs.
+          description: The API description for the version that the node is running.
           headers: *headers
           content: {application/yaml: {schema: {type: string}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -1332,14 +1340,14 @@ components:
       name: id
       in: path
       required: true
-      description: The id of the instance. Write a slash as `%2F`.
+      description: The ID of the instance. Write a slash as `%2F`.
       schema: {$ref: '#/components/schemas/Name'}
-    watch: {name: id, in: path, required: true, description: The id from the event `hello`., schema: {type: string}}
+    watch: {name: id, in: path, required: true, description: The ID from the `hello` event., schema: {type: string}}
     node:
       name: node
       in: query
       description: >-
-        The name or the Raft id of the node to which the call is relayed. If it does not respond, the error is `timeout`. The default is the
+        The name or the Raft ID of the node to which the call is relayed. If it does not respond, the error is `timeout`. The default is the
         node that receives the request.
       schema: {type: string}
 
@@ -1361,15 +1369,15 @@ components:
     filter:
       name: filter
       in: query
-      description: Only instances for which this [expression of go-bexpr](api-concepts.md#filters) is true.
+      description: Only instances that match this [go-bexpr expression](api-concepts.md#filters).
       schema: {type: string, maxLength: 4096}
       example: '"v2" in tags and port == 8080'
     since:
       name: since
       in: query
-      description: The start of the period, as a time in RFC 3339 or as a duration before now such as `2h`.
+      description: The start of the period, as an RFC 3339 timestamp or as a duration before now, such as `2h`.
       schema: {type: string}
-    until: {name: until, in: query, description: 'The end of the period, in the forms of `since`.', schema: {type: string}}
+    until: {name: until, in: query, description: 'The end of the period, in the same formats as `since`.', schema: {type: string}}
 
     index:
       name: index
@@ -1382,8 +1390,8 @@ components:
       name: wait
       in: query
       description: >-
-        How long to wait for `min_index` (5s by default) or in a long poll (30s by default). Needs one of the two. At most 10m. A long poll
-        adds up to a sixteenth as jitter.
+        How long to wait for `min_index` (5s by default) or in a long poll (30s by default). Requires `min_index` or `index`. At most 10m. A
+        long poll adds up to 1/16 of this time as jitter.
       schema: {$ref: '#/components/schemas/Duration'}
     min_index:
       name: min_index
@@ -1404,16 +1412,16 @@ components:
       name: cluster
       in: query
       description: >-
-        The id of the cluster that an index is from. A node of another cluster responds with `conflict`, because indexes of different
-        clusters can't be compared.
+        The ID of the cluster that the index came from. A node in a different cluster responds with `conflict`, because indexes from
+        different clusters cannot be compared.
       schema: {type: string}
 
     again:
       name: again
       in: query
       description: >-
-        The process has registered before. It gets `superseded` instead of taking over an instance of another process, even if the registry
-        no longer has its registration id.
+        Indicates that this process has registered before. The request fails with `superseded` instead of taking over another process's
+        instance, even if the registry no longer knows the registration ID.
       schema: {type: boolean}
     If-Match:
       name: If-Match
@@ -1437,19 +1445,19 @@ components:
       name: Muster-Cluster
       in: header
       description: >-
-        The id of the cluster that the request is for. A node of another cluster responds with `conflict` and does nothing. Send it if a
-        list of addresses may name nodes of several clusters.
+        The ID of the cluster that the request is intended for. A node in a different cluster responds with `conflict` and does nothing.
+        Send this header if your address list might contain nodes from several clusters.
       schema: {type: string}
 
   headers:
-    Muster-Node: {required: true, description: The name of the node that has responded., schema: {type: string}}
-    Muster-Cluster: {description: The id of its cluster. Absent before the node belongs to one., schema: {type: string}}
-    Muster-Leader: {description: The base URL of the leader. Absent if the node knows none., schema: {type: string}}
+    Muster-Node: {required: true, description: The name of the responding node., schema: {type: string}}
+    Muster-Cluster: {description: The cluster ID. Absent until the node has joined a cluster., schema: {type: string}}
+    Muster-Leader: {description: The base URL of the leader. Absent if no leader is known., schema: {type: string}}
     Muster-Index:
       required: true
       description: The index of the state that a read shows, or at which a write was decided. Otherwise the applied index of the node.
       schema: {$ref: '#/components/schemas/Index'}
-    Muster-Age: {description: 'How stale the state of a read may be, in milliseconds.', schema: {type: integer, format: int64, minimum: 0}}
+    Muster-Age: {description: 'An upper bound on the staleness of a read, in milliseconds.', schema: {type: integer, format: int64, minimum: 0}}
     Muster-Digest:
       required: true
       description: Only for a registration. A hash of the stored document, for heartbeats.
@@ -1476,7 +1484,7 @@ components:
         Location: {required: true, description: 'The URL of the instance, relative to that of the request.', schema: {type: string}}
       content: {application/json: {schema: {$ref: '#/components/schemas/Instance'}}}
     Problem:
-      description: The call has failed. `code` says why.
+      description: The request failed. `code` gives the reason.
       headers:
         Muster-Node: {$ref: '#/components/headers/Muster-Node'}
         Muster-Cluster: {$ref: '#/components/headers/Muster-Cluster'}
@@ -1484,7 +1492,7 @@ components:
         Muster-Index: {$ref: '#/components/headers/Muster-Index'}
         Muster-Age: {$ref: '#/components/headers/Muster-Age'}
         Retry-After: {description: The failure is temporary. Try again after this many seconds., schema: {type: integer}}
-        WWW-Authenticate: {description: With the status 401., schema: {type: string}}
+        WWW-Authenticate: {description: Sent with status 401., schema: {type: string}}
       content: {application/problem+json: {schema: {$ref: '#/components/schemas/Problem'}}}
     InstanceNotFound:
       $ref: '#/components/responses/Problem'
@@ -1505,15 +1513,15 @@ components:
     Name:
       type: string
       description: >-
-        The name of a service or the id of an instance: 1 to 128 of `A-Z a-z 0-9 . _ : - /`. It does not begin with a dot, and no part
-        between slashes may be `.` or `..`. The name of a service [matches in any case](api-concepts.md#names), and an id does not.
+        The name of a service or the ID of an instance: 1 to 128 of `A-Z a-z 0-9 . _ : - /`. It does not begin with a dot, and no part
+        between slashes may be `.` or `..`. The name of a service [matches in any case](api-concepts.md#names), and an ID does not.
       pattern: '^[A-Za-z0-9_:/-][A-Za-z0-9._:/-]{0,127}$'
       examples: [payments]
     Index:
       type: integer
       format: int64
       minimum: 0
-      description: A position in the log. It means the same on all nodes of one cluster, and only grows.
+      description: A position in the log. Indexes increase monotonically and are consistent across all nodes of a cluster.
     Duration:
       type: string
       description: A duration with units.
@@ -1524,13 +1532,13 @@ components:
       type: string
       maxLength: 64
       description: >-
-        A random name that a process chooses at its start, with the characters of a `Name`. See
-        [registration ids](api-concepts.md#registration-ids).
+        A random string that a process chooses at startup, using the same characters as a `Name`. See [registration
+        IDs](api-concepts.md#registration-ids).
     SnapshotFile: {type: string, format: binary, description: 'A snapshot, within the [limits for size and time](api-concepts.md#limits).'}
 
     Problem:
       type: object
-      description: A problem document of RFC 9457. Applications should use `code`, because `title` and `detail` may change.
+      description: An RFC 9457 problem document. Applications should rely on `code`, because `title` and `detail` may change.
       required: [type, title, status, code]
       properties:
         type: {type: string, const: 'about:blank'}
@@ -1541,12 +1549,12 @@ components:
         outcome:
           type: string
           enum: [not_applied, unknown]
-          description: Only for a write. It says [whether a retry is safe](api-concepts.md#errors).
+          description: Set only for writes. Indicates [whether a retry is safe](api-concepts.md#errors).
         position: {type: integer, description: 'The position of the failed operation, heartbeat or watched service, from 0.'}
-        needs: {type: string, description: The permission that the caller lacks., examples: [read on service payments]}
+        needs: {type: string, description: The permission that the caller is missing., examples: [read on service payments]}
     ErrorCode:
       type: string
-      description: '[Errors](api-concepts.md#errors) has the status and the meaning of each code.'
+      description: See [Errors](api-concepts.md#errors) for the status and meaning of each code.
       enum: [invalid_request, unauthorized, forbidden, not_found, service_not_found, instance_not_found, check_not_found, node_not_found,
         policy_not_found, rollout_not_found,
         watch_not_found, token_not_found, method_not_allowed, conflict, superseded, precondition_failed, too_large, unsupported_media_type,
@@ -1555,23 +1563,23 @@ components:
     Registration:
       type: object
       description: >-
-        The document of an instance. The other fields of `Instance` and `Check` are ignored, so a client can send what it has read. Strings
-        must be printable: control characters and characters that change the direction of text are refused. So is an explicit zero or empty
-        string where it would become the default, because the client wanted something else.
+        The registration document of an instance. The other fields of `Instance` and `Check` are ignored, so a client can send back what it
+        read. Strings must be printable: control characters and bidirectional formatting characters are rejected. An explicit zero or empty
+        string is also rejected where it would silently be replaced by the default.
       required: [address, port]
       properties:
         service:
           $ref: '#/components/schemas/Name'
-          description: Required in a batch. Otherwise it must be that of the path, or missing. `_hosts` is reserved for Consul's API.
-        display_name: {type: string, description: Another spelling of the service. It is only used if the service is given in lower case.}
+          description: Required in a batch. Otherwise it must match the path or be omitted. `_hosts` is reserved for the Consul API.
+        display_name: {type: string, description: An alternative capitalization of the service name. Used only if the service is given in lower case.}
         id:
           $ref: '#/components/schemas/Name'
-          description: If the path has an id, it must be the same, or missing. Otherwise the default is `address:port`.
+          description: If the path contains an ID, this field must match it or be omitted. Otherwise the default is `address:port`.
         address:
           type: string
           description: >-
-            An IP address or a host name; not unspecified, not multicast, without a zone. Stored in one spelling: `2001:db8::7` for
-            `2001:DB8:0::7`, host names in lower case.
+            An IP address or host name. Unspecified and multicast addresses and IPv6 zones are not allowed. Stored in canonical form:
+            `2001:db8::7` for `2001:DB8:0::7`, and host names in lower case.
           examples: [10.0.0.7]
         port: {type: integer, minimum: 1, maximum: 65535}
         zone: {type: string, maxLength: 128}
@@ -1579,12 +1587,12 @@ components:
           type: integer
           minimum: 1
           maximum: 65535
-          description: The share of the traffic. 100 by default. To stop the traffic, start a maintenance.
+          description: The instance's relative share of traffic. The default is 100. To stop traffic entirely, enable maintenance.
         tags:
           type: array
           maxItems: 512
           items: {type: string, minLength: 1, maxLength: 4096}
-          description: At most 64 KiB together. Another order, or a duplicate tag, is no change.
+          description: At most 64 KiB in total. Reordering or duplicating tags does not count as a change.
         metadata:
           type: object
           maxProperties: 64
@@ -1626,14 +1634,14 @@ components:
         expired: {type: boolean, description: The lease has expired.}
         reported: {$ref: '#/components/schemas/Report'}
         maintenance: {$ref: '#/components/schemas/Maintenance'}
-        display_name: {type: string, description: 'The service as it was registered, if that had capital letters.'}
-        failing_host_check: {type: string, description: The name of the host's check that makes an instance of Consul's API unhealthy.}
+        display_name: {type: string, description: 'The service name as it was registered, if it contained capital letters.'}
+        failing_host_check: {type: string, description: 'The name of the failing host check, for an instance registered through the Consul API.'}
         create_index: {$ref: '#/components/schemas/Index', description: The index of the first registration.}
-        modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change that watches see.}
-        incarnation: {$ref: '#/components/schemas/Index', description: The index of the last registration that was a change.}
+        modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change visible to watches.}
+        incarnation: {$ref: '#/components/schemas/Index', description: The index of the last registration that changed the instance.}
     Lease:
       type: object
-      description: The instance is unhealthy while no heartbeat has arrived for the TTL.
+      description: The instance becomes unhealthy if no heartbeat arrives within the TTL.
       required: [ttl]
       properties:
         ttl: {$ref: '#/components/schemas/Duration', description: 1s to 24h.}
@@ -1646,14 +1654,16 @@ components:
           description: When the leader recorded the expiry. Present while the instance is `expired`.
     CheckDefinition:
       type: object
-      description: A [health check](health-checks.md). A field that its type does not use is refused.
+      description: A [health check](health-checks.md). Fields that do not apply to the check's type are rejected.
       required: [type]
       properties:
         name: {type: string, description: Unique within the instance. The default is the type.}
         type:
           type: string
           enum: [http, tcp, grpc, ttl]
-          description: The nodes run the check against the address of the instance, except that the application reports one of type `ttl`.
+          description: >-
+            The nodes run the check against the instance's address. The exception is a `ttl` check, whose status is reported by the
+            application.
         deregister_after:
           $ref: '#/components/schemas/Duration'
           description: Deregister the instance after the check has been `unhealthy` this long. 1s to 8760h.
@@ -1663,12 +1673,12 @@ components:
         port: {type: integer, minimum: 1, maximum: 65535, description: Not for `ttl`. The default is the port of the instance.}
         interval: {$ref: '#/components/schemas/Duration', description: 'Not for `ttl`. 1s to 24h, and 10s by default.'}
         timeout: {$ref: '#/components/schemas/Duration', description: 'Not for `ttl`. At most the interval and 30s, and 2s by default.'}
-        rise: {type: integer, minimum: 1, maximum: 1000, description: Not for `ttl`. Successes in a row that make it healthy. 1 by default.}
+        rise: {type: integer, minimum: 1, maximum: 1000, description: Not for `ttl`. Consecutive successes required to become healthy. 1 by default.}
         fall:
           type: integer
           minimum: 1
           maximum: 1000
-          description: Not for `ttl`. Failures in a row that make it unhealthy. 3 by default.
+          description: Not for `ttl`. Consecutive failures required to become unhealthy. 3 by default.
         path: {type: string, maxLength: 1024, description: For `http`. The default is `/health`.}
         method: {type: string, enum: [GET, HEAD, OPTIONS, POST, PUT], description: For `http`. The default is `GET`.}
         headers:
@@ -1687,11 +1697,11 @@ components:
           type: string
           maxLength: 1024
           description: >-
-            For `http`. A part of the body. Works only in [the networks of `--check-allow`](health-checks.md#checking-the-body); elsewhere
-            the check stays `unknown`.
+            For `http`. A substring that the response body must contain. Supported only in [the networks listed in
+            `--check-allow`](health-checks.md#checking-the-body); elsewhere the check stays `unknown`.
         grpc_service: {type: string, maxLength: 256, description: For `grpc`.}
         tls: {type: boolean, description: For `http` and `grpc`.}
-        tls_skip_verify: {type: boolean, description: Needs `tls`.}
+        tls_skip_verify: {type: boolean, description: Requires `tls`.}
     Check:
       description: A health check with its latest result.
       allOf:
@@ -1713,7 +1723,7 @@ components:
               description: With the reason `damped`, how long the check must pass before the instance returns.
             preserved:
               type: boolean
-              description: The check times out but stays a warning, because too many instances of the service do so at the same time.
+              description: The check is timing out but remains a warning, because too many instances of the service are timing out at once.
             changed_at: {$ref: '#/components/schemas/Time', description: 'When `status` or `preserved` last changed, or the check began.'}
     Report:
       type: object
@@ -1727,7 +1737,7 @@ components:
       properties:
         enabled: {type: boolean}
         reason: {type: string, maxLength: 1024}
-        host: {type: string, description: The host whose maintenance this is. Absent for an instance's own maintenance.}
+        host: {type: string, description: The host from which the maintenance is inherited. Absent if it was enabled for the instance itself.}
     MaintenanceRequest:
       type: object
       required: [enabled]
@@ -1742,7 +1752,7 @@ components:
         host: {type: string, description: The address or the name in its stored form.}
         instances: {type: integer, description: How many instances are on the host now.}
         confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
-        unconfirmed: {type: array, items: {type: string}, description: 'With `drain`. The others, as after a deregistration.'}
+        unconfirmed: {type: array, items: {type: string}, description: 'With `drain`. The watches that have not acknowledged, as for a deregistration.'}
     HealthReport:
       type: object
       required: [status]
@@ -1767,14 +1777,14 @@ components:
           type: array
           items: {type: string}
           description: >-
-            With `drain`. The names of the other watches, and `node:NAME` for a node whose watches are unknown: it is unreachable, or was
-            restarted or added less than 30 s ago. Nodes with the same name are listed by their Raft ids.
+            With `drain`. The names of the watches that have not acknowledged. `node:NAME` stands for a node whose watches are unknown
+            because it is unreachable, or was restarted or added less than 30 s ago. Nodes that share a name are listed by Raft ID.
 
     FailedStart:
       type: object
       required: [id, address, exit]
       properties:
-        id: {$ref: '#/components/schemas/Name', description: The id that the instance would have had.}
+        id: {$ref: '#/components/schemas/Name', description: The ID that the instance would have had.}
         address: {type: string, description: The address that it would have had.}
         version: {type: string, description: Its `metadata.version`. A long one is shortened.}
         exit: {$ref: '#/components/schemas/Exit'}
@@ -1782,13 +1792,13 @@ components:
       type: object
       required: [index]
       properties:
-        index: {$ref: '#/components/schemas/Index', description: Of the log entry with the record.}
+        index: {$ref: '#/components/schemas/Index', description: The index of the log entry that contains the record.}
     Exit:
       type: object
-      description: How a process has ended.
+      description: How a process exited.
       properties:
-        status: {type: integer, minimum: 0, maximum: 255, description: 'The exit status. With a signal it is 0. Responses always have it.'}
-        signal: {$ref: '#/components/schemas/Signal', description: If a signal has terminated the process.}
+        status: {type: integer, minimum: 0, maximum: 255, description: 'The exit status, or 0 after a signal. Always present in responses.'}
+        signal: {$ref: '#/components/schemas/Signal', description: 'The signal that terminated the process, if any.'}
     Signal:
       type: string
       description: The name of a signal. The numbers differ between operating systems.
@@ -1836,12 +1846,12 @@ components:
         id: {$ref: '#/components/schemas/Name'}
         created: {type: boolean}
         changed: {type: boolean}
-        digest: {type: string, description: Only for a registration. See the header `Muster-Digest`.}
+        digest: {type: string, description: Only for a registration. See the `Muster-Digest` header.}
         instance: {$ref: '#/components/schemas/Instance', description: Absent after a deregistration.}
 
     HeartbeatRequest:
       type: object
-      description: Needs at least one instance or one report.
+      description: Must contain at least one instance or report.
       properties:
         instances: {type: array, maxItems: 10000, items: {$ref: '#/components/schemas/Heartbeat'}}
         calls: {type: array, maxItems: 1000, items: {$ref: '#/components/schemas/CallReport'}}
@@ -1859,51 +1869,52 @@ components:
       description: The calls of one client to one service.
       required: [from, to, period, count]
       properties:
-        from: {$ref: '#/components/schemas/Name', description: 'The caller. If it is registered, the token needs `write` or `identity` on it.'}
+        from: {$ref: '#/components/schemas/Name', description: 'The caller. If it is registered, the token must have `write` or `identity` on it.'}
         to: {$ref: '#/components/schemas/Name', description: The service. It need not be registered.}
         period: {$ref: '#/components/schemas/Duration', description: The time since the previous report. 1s to 5m.}
         count: {type: integer, format: int64, minimum: 0, maximum: 10000000000, description: It can be 0 only if there are `stalled` tries.}
-        failed: {type: integer, format: int64, minimum: 0, description: A part of `count`. 0 by default.}
+        failed: {type: integer, format: int64, minimum: 0, description: How many of the calls in `count` failed. 0 by default.}
         latencies: {$ref: '#/components/schemas/Latencies'}
-        retries: {type: integer, format: int64, minimum: 0, description: 'The tries after the first one of each call, also hedged ones.'}
+        retries: {type: integer, format: int64, minimum: 0, description: 'The tries beyond the first of each call, including hedged tries.'}
         tries: {type: array, maxItems: 64, items: {$ref: '#/components/schemas/TryReport'}}
-        instances: {type: array, maxItems: 5, items: {$ref: '#/components/schemas/InstanceFailures'}, description: Those that fail most.}
-        identity: {$ref: '#/components/schemas/Name', description: 'That of the caller, if it has one.'}
-        encrypted: {type: boolean, description: All tries have used mutual TLS.}
+        instances: {type: array, maxItems: 5, items: {$ref: '#/components/schemas/InstanceFailures'}, description: The instances with the most failures.}
+        identity: {$ref: '#/components/schemas/Name', description: 'The caller''s identity, if it has one.'}
+        encrypted: {type: boolean, description: Whether all tries used mTLS.}
     Latencies:
       type: array
       description: Buckets with bounds of your choice.
       maxItems: 256
       items:
         type: object
-        description: The calls or tries that took at most `up_to` and are in no lower bucket.
+        description: The calls or tries that took at most `up_to` and do not fall into a lower bucket.
         required: [up_to, count]
         properties:
           up_to: {$ref: '#/components/schemas/Duration'}
           count: {type: integer, format: int64, minimum: 0}
     TryReport:
       type: object
-      description: The tries with one result at the instances of one version.
+      description: The tries that had the same result on instances of one version.
       required: [result, count]
       properties:
         version: {type: string, maxLength: 128, description: The `metadata.version` of the instances.}
         result: {type: string, enum: [success, 4xx, '429', 5xx, refused, broken, timeout, no_instance, canceled]}
         count: {type: integer, format: int64, minimum: 1, maximum: 10000000000}
         latencies: {$ref: '#/components/schemas/Latencies'}
-        policy: {type: integer, format: int64, minimum: 0, description: The `modify_index` of the policy that the caller has followed.}
-        pinned: {type: boolean, description: The pin header of the policy has chosen the version.}
-        retry: {type: boolean, description: The tries were not the first ones of their calls. Send it only with `policy`.}
-        stalled: {type: boolean, description: 'The tries still wait for their response headers after 15 s. Only a rollout counts them. Report them as `canceled` with a latency above 15 s, and again without `policy` when they end.'}
+        policy: {type: integer, format: int64, minimum: 0, description: The `modify_index` of the policy that the caller followed.}
+        pinned: {type: boolean, description: The version was selected by the policy's pin header.}
+        retry: {type: boolean, description: The tries were not the first tries of their calls. Send this field only with `policy`.}
+        stalled: {type: boolean, description: 'The tries are still waiting for response headers after 15 s. Only rollouts count them. Report them as `canceled` with a latency above 15 s, and again without `policy` when they end.'}
     InstanceFailures:
       type: object
       required: [id, failed_tries, cause, failing]
       properties:
         id: {$ref: '#/components/schemas/Name'}
         failed_tries: {type: integer, format: int64, minimum: 0}
-        cause: {type: string, maxLength: 128, description: 'Of the last failure, such as `status 503` or `connection refused`.'}
+        cause: {type: string, maxLength: 128, description: 'The cause of the last failure, such as `status 503` or `connection refused`.'}
         failing:
           type: boolean
-          description: The last two tries of a caller have failed, or its only one. In a response, the instance is also still in discovery.
+          description: >-
+            A caller's last two tries failed, or its only try did. In a response, this also means that the instance is still in discovery.
         successes:
           type: integer
           format: int64
@@ -1914,21 +1925,23 @@ components:
           format: int64
           minimum: 0
           description: >-
-            The successful tries of the same callers at instances where less than 1% failed, in the periods in which this instance had
-            failed tries. Successes from before the failures began do not count. Without it, incidents name no instance.
+            The same callers' successful tries on instances with a failure rate below 1%, during the periods in which this instance had
+            failed tries. Successes from before the failures began are not counted. If this field is omitted, incidents do not identify an
+            instance.
         successes_at_other_versions:
           type: integer
           format: int64
           minimum: 0
-          description: The part of `successes_elsewhere` at instances of other versions. Without it, incidents name no version.
+          description: >-
+            The part of `successes_elsewhere` on instances of other versions. If this field is omitted, incidents do not identify a version.
     HeartbeatResponse:
       type: object
       required: [renewed, missing, differs]
       properties:
         renewed: {type: integer, description: 'How many instances were renewed, including those without a lease.'}
         missing: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: Not registered.}
-        differs: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Renewed, but stored with another digest.'}
-        conflict: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: Not renewed. A newer process has them.}
+        differs: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Renewed, but stored with a different digest.'}
+        conflict: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Not renewed, because a newer process has registered them.'}
         next_report: {$ref: '#/components/schemas/Duration', description: When to report calls again.}
 
     ServiceInstances:
@@ -1937,9 +1950,9 @@ components:
       properties:
         index:
           $ref: '#/components/schemas/Index'
-          description: The index of the last change of the service. `Muster-Index` is that of the whole state.
+          description: The index of the last change to the service. `Muster-Index` is the index of the whole state.
         service: {$ref: '#/components/schemas/Name'}
-        instances: {type: array, items: {$ref: '#/components/schemas/Instance'}, description: Ordered by id.}
+        instances: {type: array, items: {$ref: '#/components/schemas/Instance'}, description: Ordered by ID.}
         preserved: {$ref: '#/components/schemas/Preservation'}
         policy:
           $ref: '#/components/schemas/Policy'
@@ -1953,13 +1966,13 @@ components:
           type: object
           additionalProperties: {type: number, minimum: 0, maximum: 100}
           description: >-
-            The percent of the calls for each `metadata.version`, in steps of 0.01. All other versions share the rest. A request can set 8
-            shares. It can't be set together with `auto_rollout`.
+            The percentage of calls for each `metadata.version`, in steps of 0.01. Unlisted versions share the remainder. A request can set
+            up to 8 shares. Mutually exclusive with `auto_rollout`.
         auto_rollout:
           $ref: '#/components/schemas/Duration'
           description: >-
-            Enables [automatic rollouts](rollouts.md), and is the duration of each one, from `10s` to `24h`. If it is
-            missing in a request, the value stays. `0s` disables them, and forgets all verdicts.
+            Enables [automatic rollouts](rollouts.md) and sets the duration of each, from `10s` to `24h`. If omitted from a request, the
+            current value is kept. `0s` disables automatic rollouts and discards all verdicts.
         sticky:
           type: object
           description: Calls with the same value go to the same version. Set one of the two fields.
@@ -1967,11 +1980,11 @@ components:
             header: {type: string, maxLength: 128}
             cookie: {type: string, maxLength: 128}
         pin_header: {type: string, maxLength: 128, description: The header whose value names the version for a call.}
-        timeout: {$ref: '#/components/schemas/Duration', description: 'Of a call with all its tries, until the response headers.'}
-        try_timeout: {$ref: '#/components/schemas/Duration', description: 'Of one try, until the response headers.'}
+        timeout: {$ref: '#/components/schemas/Duration', description: 'The timeout for a call, across all tries, until the response headers arrive.'}
+        try_timeout: {$ref: '#/components/schemas/Duration', description: 'The timeout for a single try, until the response headers arrive.'}
         retries: {type: integer, minimum: 0, maximum: 10}
         routes: {type: array, maxItems: 32, items: {$ref: '#/components/schemas/Route'}}
-        access: {$ref: '#/components/schemas/Access', description: 'Ignored unless the caller is an operator. If it is missing, the rules stay. `{}` removes them.'}
+        access: {$ref: '#/components/schemas/Access', description: 'Ignored unless the caller is an operator. If omitted, the current rules are kept. `{}` removes them.'}
         modify_index: {$ref: '#/components/schemas/Index', description: Ignored in a request.}
         split_since: {$ref: '#/components/schemas/Time', description: When the split was last changed. Ignored in a request.}
         rollouts:
@@ -1982,11 +1995,11 @@ components:
             be running. Ignored in a request.
     Route:
       type: object
-      description: The route with the longest prefix of the path applies. Missing settings are those of the policy.
+      description: The route with the longest matching path prefix applies. Omitted settings are inherited from the policy.
       required: [prefix]
       properties:
         prefix: {type: string, maxLength: 1024}
-        idempotent: {type: boolean, description: 'Calls may be repeated with any method, also `POST` and gRPC.'}
+        idempotent: {type: boolean, description: 'Calls may be retried regardless of method, including `POST` and gRPC.'}
         timeout: {$ref: '#/components/schemas/Duration', description: '`0s` turns the timeout off.'}
         try_timeout: {$ref: '#/components/schemas/Duration', description: 'Not inherited if the route extends the timeout or turns it off.'}
         retries: {type: integer, minimum: 0, maximum: 10}
@@ -2032,7 +2045,7 @@ components:
         state: {$ref: '#/components/schemas/RolloutState'}
         share:
           type: number
-          description: The percent of the calls that the canary gets. Absent if it is 0, and after the verdict.
+          description: The percentage of calls that the canary receives. Absent if it is 0, and after the verdict.
         since: {$ref: '#/components/schemas/Time', description: When the state last changed.}
     PolicyRollout:
       type: object
@@ -2043,8 +2056,8 @@ components:
         cap:
           type: number
           description: >-
-            The highest share of the canary in percent, only in the first step. Callers compute its fair share, which is
-            its part of the healthy instances by weight, and give it the lower of the two.
+            The canary's maximum share in percent, set only during the first step. Callers compute the canary's fair share (its fraction of
+            the healthy instances by weight) and use the lower of the two.
     Rollout:
       allOf:
         - $ref: '#/components/schemas/RolloutSummary'
@@ -2057,32 +2070,33 @@ components:
             healthy: {type: integer, description: How many healthy instances the version has now.}
             baseline_healthy: {type: integer, description: How many healthy instances the accepted versions have together.}
             progress: {$ref: '#/components/schemas/RolloutProgress', description: Absent after the verdict.}
-            reason: {$ref: '#/components/schemas/RolloutReason', description: For the verdict. Absent before.}
-            message: {type: string, description: 'The reason, for people. Its wording may change.'}
+            reason: {$ref: '#/components/schemas/RolloutReason', description: The reason for the verdict. Absent until there is one.}
+            message: {type: string, description: A human-readable form of the reason. The wording may change.}
             warning:
               type: string
-              description: Why the rollout does not advance, or why calls do not go where its state suggests. For people.
+              description: >-
+                A human-readable explanation of why the rollout is not advancing, or why traffic is not routed as its state suggests.
     RolloutProgress:
       type: object
-      description: '`elapsed` and the figures are what the present leader has seen. They are 0 if it does not respond.'
+      description: '`elapsed` and the metrics reflect what the current leader has observed. They are 0 if the leader does not respond.'
       required: [step, elapsed, duration, canary, baseline]
       properties:
         step: {type: integer, minimum: 1, maximum: 2, description: 'The share is at most 5% in step 1.'}
         elapsed:
           $ref: '#/components/schemas/Duration'
-          description: The time in which both sides had a healthy instance. It advances every 5 s.
-        duration: {$ref: '#/components/schemas/Duration', description: 'When `elapsed` reaches it, the rollout ends.'}
+          description: How long both the canary and the baseline have had a healthy instance. Advances every 5 s.
+        duration: {$ref: '#/components/schemas/Duration', description: The rollout ends when `elapsed` reaches this duration.}
         canary: {$ref: '#/components/schemas/RolloutFigures'}
         baseline: {$ref: '#/components/schemas/RolloutFigures'}
     RolloutReason:
       type: object
       description: |
-        The rule that has ended a rollout, and the figures that it has compared. They can cover only the last calls.
+        The rule that ended a rollout, and the metrics it compared. These may cover only the most recent calls.
 
         | `code` | `state` | meaning | fields that matter |
         | --- | --- | --- | --- |
         | `passed` | `promoted` | the last comparison found no fault | `calls` and `successful` of `canary` |
-        | `manual` | `promoted` | a client has requested it; the history says which | |
+        | `manual` | `promoted` | requested by a client, which the history identifies | |
         | `already_running` | `skipped` | it was running when automatic rollouts were enabled | |
         | `no_baseline` | `skipped` | no instance of the baseline was registered | |
         | `baseline_unhealthy` | `skipped` | the baseline had no healthy instance for 30 s | |
@@ -2090,12 +2104,12 @@ components:
         | `no_traffic` | `skipped` | one side had no calls to compare | `calls` and `successful` of both |
         | `failures` | `rolled_back` | more of its calls fail or stall | `calls`, `failed` and `stalled` of both |
         | `client_errors` | `rolled_back` | more of its calls get 4xx, fail or stall | those, and `client_errors` |
-        | `most_failed` | `rolled_back` | most of its calls have failed | `calls` and `failed` of `canary` |
+        | `most_failed` | `rolled_back` | most of its calls failed | `calls` and `failed` of `canary` |
         | `slow_median` | `rolled_back` | it is slower | `median` of both |
-        | `slow_p90` | `rolled_back` | its slow calls are slower | `p90` of both |
+        | `slow_p90` | `rolled_back` | its tail latency is higher | `p90` of both |
         | `crashes` | `rolled_back` | its instances crash or turn unhealthy | `crashes` of both |
         | `unhealthy` | `rolled_back` | it had no healthy instance for 30 s | |
-        | `aborted` | `rolled_back` | a client has requested it; the history says which | |
+        | `aborted` | `rolled_back` | requested by a client, which the history identifies | |
         | `superseded` | `rolled_back` or `skipped` | another new version has started | `superseded_by` |
       required: [code]
       properties:
@@ -2103,8 +2117,8 @@ components:
           type: string
           enum: [passed, manual, already_running, no_baseline, baseline_unhealthy, baseline_failing, no_traffic,
             failures, client_errors, most_failed, slow_median, slow_p90, crashes, unhealthy, aborted, superseded]
-        canary: {$ref: '#/components/schemas/RolloutFigures', description: Absent if all are 0.}
-        baseline: {$ref: '#/components/schemas/RolloutFigures', description: Absent if all are 0.}
+        canary: {$ref: '#/components/schemas/RolloutFigures', description: Absent if all of its values are 0.}
+        baseline: {$ref: '#/components/schemas/RolloutFigures', description: Absent if all of its values are 0.}
         superseded_by: {type: string, description: The newer version.}
     RolloutFigures:
       type: object
@@ -2112,18 +2126,18 @@ components:
       required: [calls, successful, failed, stalled, client_errors, crashes, median, p90]
       properties:
         calls: {type: integer, format: int64}
-        successful: {type: integer, format: int64, description: With a status below 400.}
-        failed: {type: integer, format: int64, description: 'With 5xx, 429 or no response.'}
-        stalled: {type: integer, format: int64, description: 'Without response headers for 15 s, whatever came later.'}
-        client_errors: {type: integer, format: int64, description: With another status of 4xx.}
+        successful: {type: integer, format: int64, description: Calls with a status below 400.}
+        failed: {type: integer, format: int64, description: 'Calls with status 5xx or 429, or with no response.'}
+        stalled: {type: integer, format: int64, description: 'Calls with no response headers after 15 s, regardless of the eventual result.'}
+        client_errors: {type: integer, format: int64, description: Calls with any other 4xx status.}
         crashes:
           type: integer
           format: int64
-          description: The periods of 5 s in which instances have crashed or turned unhealthy.
+          description: The number of 5 s periods in which instances crashed or became unhealthy.
         median:
           $ref: '#/components/schemas/Duration'
-          description: Of the successful calls after the first quarter of the duration, or `0s`.
-        p90: {$ref: '#/components/schemas/Duration', description: Likewise.}
+          description: The median latency of successful calls after the first quarter of the rollout, or `0s`.
+        p90: {$ref: '#/components/schemas/Duration', description: The 90th percentile latency of the same calls.}
     Preservation:
       type: object
       description: Present while instances stay in discovery although [their checks time out](health-checks.md#limit-for-timeouts).
@@ -2141,13 +2155,13 @@ components:
       description: '`healthy`, `unhealthy`, `unknown` and `maintenance` add up to `instances`.'
       required: [name, instances, healthy, unhealthy, unknown, maintenance, warning, preserved, tags, zones, modify_index]
       properties:
-        name: {$ref: '#/components/schemas/Name', description: As the first instance has registered it.}
+        name: {$ref: '#/components/schemas/Name', description: The service name as the first instance registered it.}
         instances: {type: integer}
         healthy: {type: integer}
         unhealthy: {type: integer}
         unknown: {type: integer}
         maintenance: {type: integer}
-        warning: {type: integer, description: 'Healthy instances with a check that warns, except the preserved ones.'}
+        warning: {type: integer, description: 'Healthy instances with a check in the warning state, excluding preserved instances.'}
         preserved: {type: integer, description: Healthy instances whose checks time out.}
         mixed_weights:
           type: boolean
@@ -2164,7 +2178,7 @@ components:
               healthy: {type: integer}
         modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change or deregistration of any instance.}
         changed_at: {$ref: '#/components/schemas/Time', description: The time of `modify_index`.}
-        rollout: {$ref: '#/components/schemas/RolloutSummary', description: The latest one. Absent without automatic rollouts.}
+        rollout: {$ref: '#/components/schemas/RolloutSummary', description: The latest rollout. Absent unless automatic rollouts are enabled.}
         served_from:
           type: array
           description: The other sites from which the service has healthy copies. `healthy` includes them.
@@ -2173,9 +2187,9 @@ components:
       type: object
       required: [site, healthy, since]
       properties:
-        site: {type: string, description: The name that `muster sync cluster` has given it.}
+        site: {type: string, description: The site name assigned by `muster sync cluster`.}
         healthy: {type: integer}
-        since: {$ref: '#/components/schemas/Time', description: Since when the service has been served from that site.}
+        since: {$ref: '#/components/schemas/Time', description: When the service began to be served from that site.}
     MaintenanceList:
       type: object
       required: [index, instances]
@@ -2195,7 +2209,7 @@ components:
         reason: {type: string}
         registered: {type: boolean}
         host: {type: string, description: Set if the instance is only in maintenance because this host is.}
-        until: {$ref: '#/components/schemas/Time', description: The end of a retained maintenance.}
+        until: {$ref: '#/components/schemas/Time', description: When a retained maintenance expires.}
 
     WatchEvent:
       oneOf:
@@ -2250,9 +2264,10 @@ components:
     TransitionsEvent:
       type: object
       description: >-
-        The transitions of the watched services since the last id, the newest first, and at most 1,000. Filters for instances do not apply.
-        The first set of a watch without a position has none. A watch of all services also gets those of the cluster, if its token has
-        `metrics`. The record of a crash loop arrives again with each exit, and no event removes those that it replaces.
+        The transitions of the watched services since the last ID, newest first, up to 1,000. Instance filters do not apply. A watch that
+        starts without a position receives no transitions in its first set of events. A watch of all services also receives cluster
+        transitions if its token has `metrics`. The record of a crash loop is sent again with each exit, and no event removes the records
+        that it replaces.
       required: [event, data]
       properties:
         event: {type: string, const: transitions}
@@ -2275,7 +2290,7 @@ components:
         removed:
           type: array
           items: {$ref: '#/components/schemas/Name'}
-          description: The ids of instances that are gone or no longer match. Ignore those that you do not know.
+          description: The IDs of instances that are gone or no longer match. Ignore those that you do not know.
         preserved: {$ref: '#/components/schemas/Preservation'}
     Bookmark:
       type: object
@@ -2294,12 +2309,12 @@ components:
       type: object
       required: [watch]
       properties:
-        watch: {type: string, description: The id of the watch.}
+        watch: {type: string, description: The ID of the watch.}
     AckRequest:
       type: object
       required: [index]
       properties:
-        index: {$ref: '#/components/schemas/Index', description: The id of the last event that the client has applied.}
+        index: {$ref: '#/components/schemas/Index', description: The ID of the last event that the client has applied.}
 
     History:
       type: object
@@ -2314,16 +2329,16 @@ components:
         counts:
           type: object
           description: >-
-            How many incidents, crashes and so on the whole period has, also beyond the limit, by the `kind` of their events. Each exit of
-            a crash loop counts, and each released version counts once. `change`, `cluster` and kinds without events are left out.
+            The number of events of each `kind` in the whole period, including events beyond the limit. Each exit in a crash loop is
+            counted, and each released version is counted once. `change`, `cluster` and kinds with no events are omitted.
           additionalProperties: {type: integer}
-        summary: {type: string, description: 'The counts for people, as in `1 incident and 2 crashes`. Empty if there are none.'}
+        summary: {type: string, description: 'A human-readable form of the counts, such as `1 incident and 2 crashes`. Empty if there are none.'}
         events: {type: array, items: {$ref: '#/components/schemas/HistoryEvent'}}
         more: {type: boolean, description: 'Older events match too, but exceed the limit.'}
-        complete_since: {$ref: '#/components/schemas/Time', description: Earlier events may be missing. Absent if none is missing since `since`.}
+        complete_since: {$ref: '#/components/schemas/Time', description: Events before this time may be missing. Absent if the history is complete from `since` onward.}
     HistoryEvent:
       type: object
-      description: Transitions that belong together.
+      description: A group of related transitions.
       required: [kind, message, time, end, transitions]
       properties:
         kind: {type: string, enum: [incident, failover, crash, unhealthy, rollback, release, cluster, change], description: 'See [the kinds](history.md#events).'}
@@ -2331,29 +2346,29 @@ components:
         message:
           type: string
           description: >-
-            A sentence for people, which begins with the service. Its wording may change, and it can contain text from clients. Scripts
-            should read `transitions`.
+            A human-readable sentence that begins with the service name. The wording may change, and it can contain text supplied by
+            clients. Scripts should read `transitions`.
         time: {$ref: '#/components/schemas/Time', description: When it began.}
         end: {$ref: '#/components/schemas/Time', description: 'When it ended, or when it was last recorded.'}
         ongoing: {type: boolean, description: 'An incident is still open, or the service is still served from another site.'}
-        by: {type: string, description: 'A short name of the client. Absent if the registry has decided, or if the clients differ.'}
-        transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}, description: 'The first ten, the oldest first.'}
-        more_transitions: {type: integer, description: How many are left out.}
+        by: {type: string, description: 'A short name for the client. Absent if the registry made the change, or if several clients were involved.'}
+        transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}, description: 'The first ten, oldest first.'}
+        more_transitions: {type: integer, description: The number of omitted transitions.}
     Incident:
       type: object
-      description: A time in which [the calls to a service were failing](history.md#incidents). It names no caller.
+      description: A period during which [calls to a service were failing](history.md#incidents). It does not identify callers.
       required: [ended, begin, end, calls, failed_calls]
       properties:
         ended: {type: boolean, description: 'An incident has two transitions: one while it is open, and one after its end.'}
         begin: {$ref: '#/components/schemas/Time', description: When the first failures were reported.}
-        end: {$ref: '#/components/schemas/Time', description: 'When the last ones were, so far.'}
+        end: {$ref: '#/components/schemas/Time', description: When the most recent failures were reported.}
         calls: {type: integer, format: int64, description: An estimate of the calls between the first failure and the last.}
         failed_calls: {type: integer, format: int64}
-        incomplete: {type: boolean, description: 'The leader was not running for a part of it, so the figures are lower bounds.'}
-        calls_stopped: {type: boolean, description: It has ended because no more calls were reported.}
-        result: {type: string, description: 'The main result of the failed tries at its beginning, such as `5xx`.'}
-        version: {type: string, description: If the failures were those of one version.}
-        instances: {type: array, items: {type: string}, description: If the failures were those of a few instances.}
+        incomplete: {type: boolean, description: 'The leader was down for part of the incident, so the counts are lower bounds.'}
+        calls_stopped: {type: boolean, description: The incident ended because no more calls were reported.}
+        result: {type: string, description: 'The most common result of the failed tries when the incident began, such as `5xx`.'}
+        version: {type: string, description: Set if the failures were confined to one version.}
+        instances: {type: array, items: {type: string}, description: Set if the failures were confined to a few instances.}
     TransitionList:
       type: object
       required: [index, transitions]
@@ -2363,7 +2378,9 @@ components:
         more: {type: boolean, description: 'Older transitions match too, but exceed the limit.'}
         complete_since:
           $ref: '#/components/schemas/Time'
-          description: From this time on, only updates of registrations and failed starts can be missing. Absent if none is missing since `since`.
+          description: >-
+            From this time on, only registration updates and failed starts can be missing. Absent if the history is complete from `since`
+            onward.
     Transition:
       type: object
       description: >-
@@ -2378,10 +2395,10 @@ components:
         time:
           $ref: '#/components/schemas/Time'
           description: By the clock of the leader. Two leaders may have different clocks, so order transitions by `index`.
-        by: {$ref: '#/components/schemas/Origin', description: The client that has requested the change. Absent if the registry has decided.}
+        by: {$ref: '#/components/schemas/Origin', description: The client that requested the change. Absent if the registry made the change itself.}
         message:
           type: string
-          description: The other fields as a sentence for people. Its wording may change, and it can contain text from clients.
+          description: A human-readable summary of the other fields. The wording may change, and it can contain text supplied by clients.
         instance: {$ref: '#/components/schemas/InstanceChange'}
         policy: {$ref: '#/components/schemas/PolicyChange'}
         rollout: {$ref: '#/components/schemas/RolloutChange'}
@@ -2390,7 +2407,7 @@ components:
         cluster: {$ref: '#/components/schemas/ClusterChange'}
     Origin:
       type: object
-      description: Who has sent a request. In a secure cluster, it has either a token or an operator.
+      description: The sender of a request. In a secure cluster, either the token or the operator is set.
       required: [address]
       properties:
         address: {type: string, description: The IP address of the client.}
@@ -2400,32 +2417,32 @@ components:
             Up to 100 bytes of its `User-Agent`. `muster` and the Go SDK send the names of the application, the user and the host. A
             client can send any name.
         token: {type: string, description: The name of its token.}
-        token_id: {type: string, description: The id of its token.}
+        token_id: {type: string, description: The ID of its token.}
         operator: {type: string, description: The name in its certificate.}
     InstanceChange:
       type: object
       description: |
-        What has happened to an instance. `from` and `to` are equal if only the registration or the reason of a maintenance has changed, if
+        A change to an instance. `from` and `to` are equal if only the registration or the reason of a maintenance has changed, if
         the lease of an unhealthy instance has expired, or if a process has exited without ever being registered. In that last case they
-        are `absent`, or the condition of an instance that another process has registered with the same id.
+        are `absent`, or the condition of an instance that another process has registered with the same ID.
 
         | `rule` | meaning | further fields |
         | --- | --- | --- |
-        | `registered` | a client has registered it | `new_process`, `new_version`, `changes` |
-        | `deregistered` | a client has deregistered it | |
-        | `exited` | its process has ended without being told to stop | `exit` |
-        | `start_failed` | its process has ended before it was healthy | `exit` |
-        | `reported` | a client has reported its health | `check`, `output` |
-        | `maintenance` | a maintenance has begun, changed or ended | `reason`, `host` |
-        | `lease_expired` | the `ttl` of its lease or of a check has run out | `check`, `period`, `since`, `seen_by` |
-        | `lease_revived` | a heartbeat has arrived after that | `seen_by` |
-        | `lease_reaped` | the `deregister_after` of its lease or of a check has run out | `check`, `period`, `seen_by` |
-        | `check_passed` | a check has passed | `check`, `output`, `seen_by` |
+        | `registered` | a client registered it | `new_process`, `new_version`, `changes` |
+        | `deregistered` | a client deregistered it | |
+        | `exited` | its process exited unexpectedly | `exit` |
+        | `start_failed` | its process exited before becoming healthy | `exit` |
+        | `reported` | a client reported its health | `check`, `output` |
+        | `maintenance` | maintenance began, changed or ended | `reason`, `host` |
+        | `lease_expired` | the `ttl` of its lease or of a check expired | `check`, `period`, `since`, `seen_by` |
+        | `lease_revived` | a heartbeat arrived after the expiry | `seen_by` |
+        | `lease_reaped` | the `deregister_after` of its lease or of a check expired | `check`, `period`, `seen_by` |
+        | `check_passed` | a check passed | `check`, `output`, `seen_by` |
         | `check_failed` | it responded that it is unhealthy, or refused the connection | `check`, `output`, `seen_by` |
         | `check_silent` | it did not respond | `check`, `output`, `seen_by` |
         | `check_not_run` | the check could not run, for example because its address is forbidden | `check`, `output`, `seen_by` |
         | `host` | a check of its [host](consul.md#both-apis) has changed | `check` |
-        | `restored` | an operator has restored a backup | `changes` |
+        | `restored` | an operator restored a backup | `changes` |
       required: [id, address, from, to, rule]
       properties:
         id: {$ref: '#/components/schemas/Name'}
@@ -2437,7 +2454,7 @@ components:
           type: string
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
             check_silent, check_not_run, restored, host, exited, start_failed]
-        new_process: {type: boolean, description: 'Another process has registered it, although the previous one had not deregistered.'}
+        new_process: {type: boolean, description: A new process registered the instance without a clean deregistration by the previous one.}
         new_version:
           type: boolean
           description: >-
@@ -2446,36 +2463,36 @@ components:
         changes:
           type: array
           items: {$ref: '#/components/schemas/FieldChange'}
-          description: How the registration differs from the one that it has replaced.
+          description: How the registration differs from the one it replaced.
         check: {type: string, description: The name of the check. Absent for the instance as a whole.}
-        output: {type: string, maxLength: 256, description: 'Of the check or the report, shortened.'}
-        seen_by: {type: array, items: {type: string}, description: 'The nodes that observed the instance, if the registry decided.'}
-        period: {$ref: '#/components/schemas/Duration', description: The `ttl` or the `deregister_after` that has run out.}
+        output: {type: string, maxLength: 256, description: 'The output of the check or report, truncated.'}
+        seen_by: {type: array, items: {type: string}, description: 'The nodes that observed the instance, if the registry made the change.'}
+        period: {$ref: '#/components/schemas/Duration', description: The `ttl` or `deregister_after` that expired.}
         since:
           type: string
           enum: [heartbeat, election, node_lost]
           description: >-
             When the `ttl` began: with the last heartbeat or report, with the election of the leader, or with the loss of the node that
             forwarded the last heartbeat.
-        reason: {type: string, maxLength: 256, description: 'Of the maintenance, shortened.'}
-        host: {type: string, description: If it is the maintenance of a host.}
+        reason: {type: string, maxLength: 256, description: 'The reason for the maintenance, truncated.'}
+        host: {type: string, description: Set if the maintenance applies to a host.}
         exit: {$ref: '#/components/schemas/RecordedExit'}
     Condition:
       type: string
       enum: [absent, healthy, unhealthy, unknown, maintenance]
-      description: '`maintenance` applies with any status.'
+      description: '`maintenance` takes precedence over any status.'
     RecordedExit:
       description: >-
-        A crash loop has one transition. If a process of the same id and version ends in the same way within six minutes, its transition
+        A crash loop has one transition. If a process of the same ID and version ends in the same way within six minutes, its transition
         replaces that of the previous exit, and those of the restart in between.
       allOf:
         - $ref: '#/components/schemas/Exit'
         - type: object
           required: [failed, count, first]
           properties:
-            failed: {type: boolean, description: 'A signal has terminated the process, or its status is not 0.'}
-            count: {type: integer, minimum: 1, description: How many exits the transition stands for.}
-            first: {$ref: '#/components/schemas/Time', description: Of the first one. The transition has the time of the last one.}
+            failed: {type: boolean, description: The process was terminated by a signal or exited with a nonzero status.}
+            count: {type: integer, minimum: 1, description: The number of exits that the transition represents.}
+            first: {$ref: '#/components/schemas/Time', description: The time of the first exit. The transition carries the time of the last one.}
     FieldChange:
       type: object
       description: A difference between two registrations of an instance, or between two policies.
@@ -2495,19 +2512,19 @@ components:
         old:
           $ref: '#/components/schemas/FieldValue'
           description: Absent if the field or the entry was not set, and for `checks` and `routes`.
-        new: {$ref: '#/components/schemas/FieldValue', description: Likewise.}
+        new: {$ref: '#/components/schemas/FieldValue', description: Absent in the same cases as `old`.}
     FieldValue:
       description: A value with the type of its field. Strings are shortened to 48 bytes.
       oneOf: [{type: string}, {type: number}, {type: boolean}]
     PolicyChange:
       type: object
-      description: What a client has done to a policy. It is empty if the policy was written without a change.
+      description: A client's change to a policy. Empty if the policy was written unchanged.
       properties:
         deleted: {type: boolean}
         changes: {type: array, items: {$ref: '#/components/schemas/FieldChange'}, description: Absent after a deletion.}
     RolloutChange:
       type: object
-      description: A rollout has started, a version has got a verdict, or a rejected version is new again.
+      description: A rollout started, a version received a verdict, or a rejected version was reset for a retry.
       required: [version, stage]
       properties:
         version: {type: string}
@@ -2518,23 +2535,23 @@ components:
         reason: {$ref: '#/components/schemas/RolloutReason', description: Only with a verdict.}
     Failover:
       type: object
-      description: The beginning or the end of a time in which a service was served from other sites.
+      description: The start or end of a period during which a service was served from other sites.
       required: [ended, sites]
       properties:
         ended: {type: boolean}
-        begin: {$ref: '#/components/schemas/Time', description: Absent if the history had lost the beginning before the end.}
-        sites: {type: array, maxItems: 5, items: {type: string}, description: 'Of the first copies and, after the end, of the last ones.'}
-        remote_only: {type: boolean, description: 'The history had no instance of the service at this site, so nothing has failed here.'}
+        begin: {$ref: '#/components/schemas/Time', description: Absent if the start was dropped from the history before the failover ended.}
+        sites: {type: array, maxItems: 5, items: {type: string}, description: 'The sites of the first copies and, once the failover has ended, of the last ones.'}
+        remote_only: {type: boolean, description: 'The history showed no instance of the service at this site, so there was no local failure.'}
     ClusterChange:
       type: object
-      description: A node has started, or an operator has restored a backup. Only callers with the permission `metrics` see it.
+      description: A node started, or an operator restored a backup. Visible only to callers with the `metrics` permission.
       required: [action]
       properties:
         action: {type: string, enum: [node_started, restored], description: The other fields belong to `node_started`.}
         node: {type: string, description: The name of the node.}
-        version: {type: string, description: Of Muster.}
+        version: {type: string, description: The Muster version.}
         started_at: {$ref: '#/components/schemas/Time', description: By the clock of the node.}
-        after_crash: {type: boolean, description: Its previous process did not shut down.}
+        after_crash: {type: boolean, description: The node's previous process did not shut down cleanly.}
     MissingNodes:
       type: array
       items: {type: string}
@@ -2549,7 +2566,7 @@ components:
             type: object
             required: [name, count, node]
             properties:
-              name: {type: string, description: 'The parameter `caller`, or else `ack`, or else the product in `User-Agent`.'}
+              name: {type: string, description: 'The `caller` parameter, falling back to `ack` and then to the product in `User-Agent`.'}
               count: {type: integer}
               node: {type: string}
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
@@ -2557,7 +2574,7 @@ components:
       type: object
       required: [window, calls, services, missing_nodes]
       properties:
-        window: {$ref: '#/components/schemas/Duration', description: The time that the figures cover. At least five intervals between reports.}
+        window: {$ref: '#/components/schemas/Duration', description: The period that the metrics cover. At least five report intervals.}
         calls: {type: array, items: {$ref: '#/components/schemas/CallSummary'}}
         services: {type: array, items: {$ref: '#/components/schemas/ServiceCalls'}}
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
@@ -2570,39 +2587,39 @@ components:
         rate:
           type: number
           description: >-
-            Calls per second in the time that the reports cover. With several clients it is an estimate: up to 10% too low, and more in the
-            first minutes of a pair.
-        failed: {type: number, description: 'The share of calls that have failed after all retries, 0 to 1.'}
-        failing: {type: boolean, description: At least 1% have failed.}
-        retries: {type: number, description: 'The share of retries and hedged tries in all tries, 0 to 1.'}
+            Calls per second over the period that the reports cover. With several clients this is an estimate that can be up to 10% too low,
+            or more during a pair's first minutes.
+        failed: {type: number, description: 'The fraction of calls that failed after all retries, from 0 to 1.'}
+        failing: {type: boolean, description: Whether the failure rate is at least 1%.}
+        retries: {type: number, description: 'Retries and hedged tries as a fraction of all tries, from 0 to 1.'}
         encrypted: {type: number, description: 'The share of calls with mutual TLS, up to 1. Missing if there are none.'}
-        access: {$ref: '#/components/schemas/Verdict', description: The worst one among the clients with this name. Missing if the service has no access rules.}
+        access: {$ref: '#/components/schemas/Verdict', description: The worst access result among the clients with this name. Absent if the service has no access rules.}
         p99:
           $ref: '#/components/schemas/Duration'
           description: The 99th percentile of the latency, rounded up by at most 25%, from `100µs` to `1m40s`. `0s` if none was reported.
     ServiceCalls:
       type: object
-      description: The calls of all callers to one service, and their tries. The first five figures mean the same as in a pair.
+      description: The calls from all callers to one service, and their tries. The first five metrics have the same meaning as in a pair.
       required: [service, rate, failed, failing, retries, p99, results, versions, instances]
       properties:
         service: {$ref: '#/components/schemas/Name'}
         rate: {type: number}
         failed: {type: number}
-        failing: {type: boolean, description: At least 1% have failed.}
+        failing: {type: boolean, description: Whether the failure rate is at least 1%.}
         retries: {type: number}
         p99: {$ref: '#/components/schemas/Duration'}
         results: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of tries with each result.}
-        versions: {type: array, items: {$ref: '#/components/schemas/VersionTries'}, description: 'Beyond 20, the rarest are added up as `(other)`.'}
-        instances: {type: array, items: {$ref: '#/components/schemas/InstanceFailures'}, description: 'At most 5, the worst first.'}
+        versions: {type: array, items: {$ref: '#/components/schemas/VersionTries'}, description: 'Beyond 20 versions, the least frequent are combined as `(other)`.'}
+        instances: {type: array, items: {$ref: '#/components/schemas/InstanceFailures'}, description: 'At most 5, worst first.'}
     VersionTries:
       type: object
       required: [version, tries, share, failed, failing, p99, results]
       properties:
         version: {type: string, description: Empty for instances without `metadata.version`.}
         tries: {type: integer, format: int64}
-        share: {type: number, description: 'Of the tries at all versions, 0 to 1.'}
+        share: {type: number, description: 'This version''s fraction of all tries, from 0 to 1.'}
         failed: {type: number, description: 'The share of failed tries, 0 to 1.'}
-        failing: {type: boolean, description: At least 1% have failed.}
+        failing: {type: boolean, description: Whether the failure rate is at least 1%.}
         p99: {$ref: '#/components/schemas/Duration'}
         results: {type: object, additionalProperties: {type: integer, format: int64}, description: The number of tries with each result.}
     CallSeries:
@@ -2612,7 +2629,7 @@ components:
         step: {$ref: '#/components/schemas/Duration', description: The period of a point.}
         services:
           type: object
-          description: The points of each service, the oldest first. A step has no point if there were no calls, or their report is lost.
+          description: The points of each service, oldest first. A step has no point if there were no calls, or their report is lost.
           additionalProperties: {type: array, items: {$ref: '#/components/schemas/CallPoint'}}
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
     CallPoint:
@@ -2623,11 +2640,11 @@ components:
         count:
           type: number
           description: >-
-            It can be a fraction. A report does not say when its calls were made, so they are spread evenly over its period, or over the
-            minute for which a node has added them up.
+            May be fractional. Reports do not include the time of each call, so calls are spread evenly over the report's period, or over
+            the minute into which a node aggregated them.
         rate: {type: number, description: Calls per second.}
         failed: {type: number, description: 'The share of failed calls, 0 to 1.'}
-        failing: {type: boolean, description: At least 1% have failed.}
+        failing: {type: boolean, description: Whether the failure rate is at least 1%.}
         p99: {$ref: '#/components/schemas/Duration'}
 
     Cluster:
@@ -2635,10 +2652,10 @@ components:
       required: [id, term, commit_index, writes, nodes, failure_tolerance, elections]
       properties:
         id: {type: string, description: Empty before the node belongs to a cluster.}
-        leader: {type: string, description: Its name. Absent if the node knows none.}
+        leader: {type: string, description: The name of the leader. Absent if no leader is known.}
         leader_since:
           $ref: '#/components/schemas/Time'
-          description: When the leader was elected, or since when the node has known none.
+          description: When the leader was elected, or when the node lost its leader.
         term: {type: integer, format: int64}
         commit_index: {$ref: '#/components/schemas/Index', description: 'The index of the last write, not of Raft''s own entries.'}
         writes:
@@ -2656,8 +2673,7 @@ components:
         nodes: {type: array, items: {$ref: '#/components/schemas/Node'}}
         failure_tolerance:
           type: integer
-          description: >-
-            How many more voters may fail before writes fail. Only healthy voters count. 0 without a healthy leader.
+          description: How many more voters can fail without losing quorum. Only healthy voters count. 0 without a healthy leader.
         elections: {type: integer, format: int64, description: The number of new leaders that this node has seen since its start.}
         state_check:
           type: object
@@ -2688,7 +2704,7 @@ components:
         version: {type: string}
         role: {type: string, enum: [voter, nonvoter]}
         state: {type: string, enum: [leader, follower, candidate, shutdown, unknown]}
-        gossip_state: {type: string, enum: [alive, dead], description: Whether gossip lists it. This says nothing about its health.}
+        gossip_state: {type: string, enum: [alive, dead], description: Whether the node is a gossip member. This does not indicate its health.}
         health:
           type: string
           enum: [healthy, catching_up, unhealthy, stopped, unreachable]
@@ -2696,13 +2712,13 @@ components:
         problem: {type: string, description: 'Why the node is unhealthy, and what to do.'}
         tls:
           type: object
-          description: What a secure node has last reported about its TLS directory. Only operators get it.
+          description: What a secure node last reported about its TLS directory. Visible only to operators.
           required: [loaded_at, expires_at, ca_expires_at, gossip_keys]
           properties:
-            loaded_at: {$ref: '#/components/schemas/Time', description: When it has loaded the certificates that it uses.}
-            expires_at: {$ref: '#/components/schemas/Time', description: Of its own certificate.}
+            loaded_at: {$ref: '#/components/schemas/Time', description: When the node loaded the certificates that it is using.}
+            expires_at: {$ref: '#/components/schemas/Time', description: When the node's own certificate expires.}
             ca_expires_at: {$ref: '#/components/schemas/Time', description: The first expiry among the CAs in its chain.}
-            reload_error: {type: string, description: Why a changed file can't be used. The next start would fail.}
+            reload_error: {type: string, description: Why a changed file cannot be loaded. The node would fail to restart.}
             gossip_keys: {type: array, items: {type: string}, description: Fingerprints of the keys. The first key encrypts.}
             services:
               type: object
@@ -2710,20 +2726,20 @@ components:
               required: [issuer, trusted, expires_at]
               properties:
                 issuer: {type: string, description: The fingerprint of the CA that signs.}
-                trusted: {type: array, items: {type: string}, description: Those of all CAs in `services.crt`.}
+                trusted: {type: array, items: {type: string}, description: The fingerprints of all CAs in `services.crt`.}
                 expires_at: {$ref: '#/components/schemas/Time', description: The first expiry in the chain of the issuer.}
-        health_since: {$ref: '#/components/schemas/Time', description: Since when the node is stopped or unreachable.}
+        health_since: {$ref: '#/components/schemas/Time', description: When the node stopped or became unreachable.}
         applied_index: {$ref: '#/components/schemas/Index', description: 0 if it is unknown.}
         last_contact:
           $ref: '#/components/schemas/Duration'
           description: The time since it last had contact with the leader, or since its last response. Absent if it is unknown.
-        elections: {type: integer, description: 'How many it has won, among the events that are kept.'}
+        elections: {type: integer, description: 'The number of elections that the node won, according to the retained events.'}
         state_hash: {type: string, description: The hash of its state at `state_hash_index`.}
         state_hash_index: {$ref: '#/components/schemas/Index', description: Only hashes at the same index can be compared.}
         started_at: {$ref: '#/components/schemas/Time'}
-        disk_free: {type: integer, format: int64, description: Bytes.}
-        disk_size: {type: integer, format: int64, description: Bytes.}
-        disk_reserve: {type: integer, format: int64, description: The free bytes below which it refuses writes.}
+        disk_free: {type: integer, format: int64, description: In bytes.}
+        disk_size: {type: integer, format: int64, description: In bytes.}
+        disk_reserve: {type: integer, format: int64, description: The node rejects writes when fewer bytes than this are free.}
     ClusterAddresses:
       type: object
       required: [id, nodes]
@@ -2747,17 +2763,17 @@ components:
         applied_index: {$ref: '#/components/schemas/Index'}
         target_index:
           $ref: '#/components/schemas/Index'
-          description: 'While it catches up after its start, the index that it must apply.'
+          description: The index that the node must apply to catch up after starting. Set only while it is catching up.
         state_hash: {type: string, description: Nodes with the same `applied_index` have the same hash.}
         age: {$ref: '#/components/schemas/Duration', description: How stale its state may be.}
         version: {type: string}
-        time: {$ref: '#/components/schemas/Time', description: By its clock.}
+        time: {$ref: '#/components/schemas/Time', description: The time on the node's clock.}
     Diagnosis:
       type: object
       required: [disk_free, disk_reserve, disk_full, disk_sync, links]
       properties:
-        disk_free: {type: integer, format: int64, description: Bytes.}
-        disk_reserve: {type: integer, format: int64, description: Bytes.}
+        disk_free: {type: integer, format: int64, description: In bytes.}
+        disk_reserve: {type: integer, format: int64, description: In bytes.}
         disk_full: {type: boolean, description: The node refuses writes.}
         disk_sync: {$ref: '#/components/schemas/Duration', description: The median time of a sync; 0 if the disk is full.}
         disk_error: {type: string, description: Why `disk_sync` could not be measured.}
@@ -2765,7 +2781,7 @@ components:
           type: array
           items:
             type: object
-            description: Another node, with an error for each port that this node does not reach.
+            description: Another node, with an error for each port that this node cannot reach.
             required: [id, raft_id]
             properties:
               id: {type: string}
@@ -2774,7 +2790,7 @@ components:
               tls_failed: {type: boolean, description: A certificate is the cause of `peer_error`.}
               gossip_tcp_error: {type: string}
               gossip_udp_error: {type: string}
-              alive: {type: boolean, description: "The other node runs: it responds to a probe, or has just called this node."}
+              alive: {type: boolean, description: 'The other node is running, because it responded to a probe or recently contacted this node.'}
     ClusterEventList:
       type: object
       required: [events]
@@ -2783,14 +2799,14 @@ components:
     ClusterEvent:
       type: object
       description: |
-        Something that the node that has run longest has seen since its start. The type decides the optional fields:
+        An event observed by the longest-running node since it started. The type determines the optional fields:
 
         | type | when | further fields |
         | --- | --- | --- |
         | `leader_elected` | once for each leader | `term`, `previous_leader`, `cause`: `transferred` with a `reason`, or `lost` |
-        | `node_started` | a new process responds | `version`, `previous_version`, `last_seen`, `cause`: `after_stop`, or `after_crash` if no announcement of a stop has arrived |
-        | `node_stopped` | the node has announced its stop | `version` |
-        | `node_unreachable` | three requests in a row have failed, without an announced stop | `reason`, `last_seen` |
+        | `node_started` | a new process responds | `version`, `previous_version`, `last_seen`, `cause`: `after_stop`, or `after_crash` if no shutdown was announced |
+        | `node_stopped` | the node announced its shutdown | `version` |
+        | `node_unreachable` | three consecutive requests failed, and no shutdown was announced | `reason`, `last_seen` |
         | `node_reachable` | the same process responds again | |
         | `node_joined` | | |
         | `became_voter` | also after `lost_vote` | |
@@ -2827,7 +2843,7 @@ components:
     TransferRequest:
       type: object
       properties:
-        to: {type: string, minLength: 1, description: The name or the Raft id of a voter. Omit it to let the leader choose.}
+        to: {type: string, minLength: 1, description: The name or the Raft ID of a voter. Omit it to let the leader choose.}
     TransferResponse:
       type: object
       required: [leader]
@@ -2850,8 +2866,8 @@ components:
           type: array
           items: {$ref: '#/components/schemas/Name'}
           description: >-
-            The services that had automatic rollouts in the snapshot. The restore has disabled them, because the
-            snapshot does not know which versions are good now.
+            The services that had automatic rollouts enabled in the snapshot. The restore disabled them, because the snapshot's verdicts may
+            be out of date.
 
     CertificateRequest:
       type: object
@@ -2861,14 +2877,14 @@ components:
         csr:
           type: string
           description: >-
-            A certificate request in the PEM format. Only its key is used: ECDSA, Ed25519, or RSA with 2048 to 4096 bits. A request with
-            alternative names that the certificate would lack is refused.
+            A PEM-encoded certificate request. Only its key is used: ECDSA, Ed25519, or RSA with 2048 to 4096 bits. The request is rejected
+            if it contains alternative names that the certificate would not include.
     IssuedCertificate:
       type: object
       required: [chain, roots, expires_at]
       properties:
-        chain: {type: string, description: 'The certificate and its intermediates, in the PEM format.'}
-        roots: {type: string, description: 'All CAs that services trust, in the PEM format.'}
+        chain: {type: string, description: 'The certificate and its intermediates, in PEM format.'}
+        roots: {type: string, description: 'All CAs that services trust, in PEM format.'}
         expires_at: {$ref: '#/components/schemas/Time'}
     Access:
       type: object
@@ -2878,14 +2894,14 @@ components:
     ListenerReport:
       type: object
       description: >-
-        Who has connected to an instance. It replaces the previous report. It is dropped unless the caller has the permission `identity` on
-        the service, and the instance has this registration ID.
+        The callers that have connected to an instance. Replaces the previous report. The report is dropped unless the sender has the
+        `identity` permission on the service and the instance has this registration ID.
       required: [service, id]
       properties:
         service: {$ref: '#/components/schemas/Name'}
         id: {$ref: '#/components/schemas/Name'}
         registration_id: {$ref: '#/components/schemas/RegistrationID'}
-        period: {$ref: '#/components/schemas/Duration', description: For which the list is complete. At most 24h.}
+        period: {$ref: '#/components/schemas/Duration', description: The period for which the list is complete. At most 24h.}
         callers: {type: array, maxItems: 256, items: {$ref: '#/components/schemas/SeenCaller'}}
     SeenCaller:
       type: object
@@ -2893,8 +2909,8 @@ components:
       properties:
         name: {$ref: '#/components/schemas/Name', description: Its identity.}
         address: {type: string, description: The IP address of a caller without TLS.}
-        age: {$ref: '#/components/schemas/Duration', description: Since it last had a connection. Missing if it is 0.}
-        refused: {type: boolean, description: Each instance that knows the caller has refused its last connection. Missing if it is false.}
+        age: {$ref: '#/components/schemas/Duration', description: The time since the caller last had a connection. Absent if it is 0.}
+        refused: {type: boolean, description: Every instance that has seen the caller refused its last connection. Absent if false.}
     Verdict:
       type: string
       enum: [allowed, would_be_refused, refused]
@@ -2913,7 +2929,7 @@ components:
           properties:
             service: {$ref: '#/components/schemas/Name'}
             callers: {type: array, items: {$ref: '#/components/schemas/CallerAccess'}}
-            period: {$ref: '#/components/schemas/Duration', description: The shortest time for which an instance knows all its callers.}
+            period: {$ref: '#/components/schemas/Duration', description: The shortest period for which any instance has a complete list of its callers.}
             without_identity: {type: array, items: {type: string}, description: The healthy instances that have no identity.}
             expired: {type: array, items: {type: string}, description: The instances with an identity and an expired lease. They may follow older rules.}
             exposed: {type: array, items: {type: string}, description: The instances whose application also listens on the network. Their metadata `muster.exposed` says where.}
@@ -2922,7 +2938,7 @@ components:
 
     Permissions:
       type: object
-      description: A new token needs at least one of `read`, `write`, `identity`, `metrics`, `backup` and `operator`.
+      description: A new token must have at least one of `read`, `write`, `identity`, `metrics`, `backup` and `operator`.
       properties:
         read: {$ref: '#/components/schemas/Patterns', description: Discover and watch these services.}
         write: {$ref: '#/components/schemas/Patterns', description: Change the instances of these services. Includes `read`.}
@@ -2940,13 +2956,13 @@ components:
       properties:
         name: {type: string}
         identity: {type: string, description: The token or the certificate in a secure cluster.}
-        permissions: {$ref: '#/components/schemas/Permissions', description: Includes the permissions that others imply.}
+        permissions: {$ref: '#/components/schemas/Permissions', description: Includes implied permissions.}
     TokenID: {type: string, pattern: '^[0-9a-f]{16}$', description: The first digits of the SHA-256 of the secret.}
     Token:
       type: object
       description: >-
-        Both times come from the clock of the node that received the request to create it. If that clock is wrong, the token expires that
-        much too early or too late.
+        Both times come from the clock of the node that received the request to create the token. If that clock is wrong, the token expires
+        correspondingly early or late.
       required: [id, name, permissions, created_at]
       properties:
         id: {$ref: '#/components/schemas/TokenID'}
@@ -2960,7 +2976,7 @@ components:
       properties:
         name:
           $ref: '#/components/schemas/Name'
-          description: Identifies the client. Tokens with one name share idempotency keys and watches.
+          description: Identifies the client. Tokens with the same name share idempotency keys and watches.
         permissions: {$ref: '#/components/schemas/Permissions', description: '`read` and `write` may have 256 patterns each.'}
         expires_in: {$ref: '#/components/schemas/Duration', description: At most 100 years. By default the token does not expire.}
     CreatedToken:

@@ -48,5 +48,22 @@ func (m Me) Require(permission auth.Permission, service string) error {
 	if m.Permissions.Allows(permission, service) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s lacks the permission: %s", ErrForbidden, m.Identity, permission.WithAdvice(service))
+	return &PermissionError{Identity: m.Identity, Permission: permission, Service: service}
 }
+
+// PermissionError is returned by [Me.Require] when the caller does not have a permission.
+// It wraps [ErrForbidden].
+type PermissionError struct {
+	Identity   string
+	Permission auth.Permission
+	Service    string // empty if the permission does not apply to a service
+}
+
+// Error names the caller and the missing permission.
+func (e *PermissionError) Error() string {
+	return fmt.Sprintf("%v: %s is missing a required permission: %s",
+		ErrForbidden, e.Identity, e.Permission.WithAdvice(e.Service))
+}
+
+// Unwrap returns [ErrForbidden].
+func (e *PermissionError) Unwrap() error { return ErrForbidden }

@@ -58,7 +58,7 @@ func IdentityOf(certificate *x509.Certificate) (Identity, error) {
 			return Identity{Cluster: uris[0].Host, Role: Role(role), Name: name}, nil
 		}
 	}
-	return Identity{}, errors.New("the certificate needs exactly one URI SAN of the form muster://CLUSTER/ROLE/NAME")
+	return Identity{}, errors.New("certificate must have exactly one URI SAN of the form muster://CLUSTER/ROLE/NAME")
 }
 
 // requireIdentity returns the identity in a certificate, or an error unless it has this role in
@@ -69,9 +69,9 @@ func requireIdentity(certificate *x509.Certificate, cluster string, role Role) (
 	case err != nil:
 		return Identity{}, err
 	case identity.Cluster != cluster:
-		return Identity{}, fmt.Errorf("the certificate is for the cluster %q, not for %q", identity.Cluster, cluster)
+		return Identity{}, fmt.Errorf("certificate was issued for cluster %q, not %q", identity.Cluster, cluster)
 	case identity.Role != role:
-		return Identity{}, fmt.Errorf("the certificate has the role %q, not %q", identity.Role, role)
+		return Identity{}, fmt.Errorf("certificate has role %q, expected %q", identity.Role, role)
 	}
 	return identity, nil
 }
@@ -94,7 +94,7 @@ const maxChain = 4
 // that expires last. The certificate is the first of the list; intermediates follow.
 func verify(sent []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage) ([]*x509.Certificate, error) {
 	if len(sent) > maxChain {
-		return nil, fmt.Errorf("the chain has %d certificates, and the limit is %d", len(sent), maxChain)
+		return nil, fmt.Errorf("certificate chain is too long: %d certificates, limit is %d", len(sent), maxChain)
 	}
 	chains, err := sent[0].Verify(x509.VerifyOptions{
 		Roots:         roots,

@@ -71,16 +71,17 @@ var (
 // Validate returns an error if no certificate can be issued to the subject.
 func (s Subject) Validate() error {
 	if !validSubjectName.MatchString(s.Name) || slices.Contains(caFiles, s.Name) {
-		return fmt.Errorf("%q can't be the name of a directory: "+
+		return fmt.Errorf("invalid name %q: must be usable as a directory name; "+
 			"use 1 to 63 letters, digits, dots, dashes or underscores", s.Name)
 	}
 	for _, host := range s.Hosts {
 		ip := net.ParseIP(host)
 		if ip.IsUnspecified() {
-			return fmt.Errorf("%s is no address that a client connects to; give the addresses of the machine", host)
+			return fmt.Errorf("clients cannot connect to the unspecified address %s; "+
+				"list the machine's actual addresses", host)
 		}
 		if ip == nil && !isDNSName(host) {
-			return fmt.Errorf("%q is neither an IP address nor a DNS name; give it without a scheme and a port", host)
+			return fmt.Errorf("invalid host %q: must be an IP address or DNS name, without a scheme or port", host)
 		}
 	}
 	return nil
@@ -94,8 +95,8 @@ func isDNSName(host string) bool {
 // ValidateCluster returns an error unless a name can stand for a cluster in certificates.
 func ValidateCluster(name string) error {
 	if !validClusterName.MatchString(name) {
-		return fmt.Errorf("%q can't be the name of a cluster: "+
-			"use lowercase letters, digits, dashes and dots, as in a DNS name", name)
+		return fmt.Errorf("invalid cluster name %q: use lowercase letters, digits, dashes and dots, as in a DNS name",
+			name)
 	}
 	return nil
 }
@@ -186,12 +187,17 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	ca := &CA{dir: dir, trusted: encodeCertificates(certificates)}
 	ca.certificate, ca.key = certificateOfKey(certificates, key)
 	if ca.certificate == nil {
-		return nil, fmt.Errorf("%s is not the unencrypted key of a CA in %s", keyPath, certificatePath)
+		return nil, fmt.Errorf("%s is not an unencrypted private key matching a CA certificate in %s",
+			keyPath, certificatePath)
 	}
 	identity, _ := IdentityOf(ca.certificate) // A CA made by another tool has no identity.
 	ca.cluster = cmp.Or(cluster, identity.Cluster, DefaultCluster)
 	return ca, nil
 }
+
+// ErrHostsRequired is returned by [CA.Issue] when no hosts are given for a node and they cannot be
+// read from its previous certificate.
+var ErrHostsRequired = errors.New("specify the node's DNS names and addresses again")
 
 // Issue writes the whole TLS directory of a valid subject, and returns the certificate. The
 // directory gets a new key, and a copy of the CA's certificates. A node also gets copies of the
@@ -199,8 +205,8 @@ func OpenCA(dir, cluster string) (*CA, error) {
 // files.
 func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	if expiry := ca.certificate.NotAfter; time.Now().After(expiry) {
-		return nil, fmt.Errorf("the CA in %s has expired at %s: make a new one with 'muster tls init', "+
-			"as docs/guides/rotation.md describes", ca.dir, expiry.Format(time.RFC3339))
+		return nil, fmt.Errorf("the CA in %s expired at %s; create a new one with 'muster tls init' (see "+
+			"docs/guides/rotation.md)", ca.dir, expiry.Format(time.RFC3339))
 	}
 
 	dir := filepath.Join(ca.dir, s.Name)
@@ -216,12 +222,13 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	previous, err := readCertificates(filepath.Join(dir, CertificateFile))
 	if err == nil {
 		if old, _ := IdentityOf(previous[0]); old.Role != s.Role {
-			return nil, fmt.Errorf("%s has a certificate with the role %q: choose another name", dir, old.Role)
+			return nil, fmt.Errorf("%s already contains a certificate with role %q; choose a different name",
+				dir, old.Role)
 		}
 		template.DNSNames = previous[0].DNSNames
 		template.IPAddresses = previous[0].IPAddresses
 	} else if needsPreviousHosts && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w; so give the names and addresses of the node again: --node %s=HOST", err, s.Name)
+		return nil, fmt.Errorf("%w; %w", err, ErrHostsRequired)
 	}
 
 	validity := operatorValidity
@@ -258,7 +265,7 @@ func (s Subject) load(dir string) (err error) {
 		_, err = OpenKeyPair(dir)
 	}
 	if err != nil {
-		return fmt.Errorf("nothing was written for %s, because it could not use the files of the CA: %s",
+		return fmt.Errorf("no files were written for %s, because they would be unusable with the CA's files: %s",
 			s.Name, strings.ReplaceAll(err.Error(), dir+string(filepath.Separator), ""))
 	}
 	return nil

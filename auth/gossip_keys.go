@@ -22,7 +22,7 @@ func newGossipKey() []byte {
 }
 
 func (d *NodeDir) parseGossipKeys(contents [][]byte) (*[][]byte, error) {
-	const advice = "'openssl rand -base64 32' prints a key"
+	const advice = "generate a key with 'openssl rand -base64 32'"
 	var keys [][]byte
 	for n, line := range strings.Split(string(withoutBOM(contents[0])), "\n") {
 		key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(line))
@@ -31,12 +31,12 @@ func (d *NodeDir) parseGossipKeys(contents [][]byte) (*[][]byte, error) {
 		case err == nil && len(key) == gossipKeySize:
 			keys = append(keys, key)
 		default:
-			return nil, fmt.Errorf("%s: line %d is not %d bytes in Base64; %s",
+			return nil, fmt.Errorf("%s: line %d is not a base64-encoded %d-byte key; %s",
 				d.file(GossipKeysFile), n+1, gossipKeySize, advice)
 		}
 	}
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("%s has no key; %s", d.file(GossipKeysFile), advice)
+		return nil, fmt.Errorf("%s contains no keys; %s", d.file(GossipKeysFile), advice)
 	}
 	return &keys, nil
 }

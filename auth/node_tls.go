@@ -57,7 +57,8 @@ func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 		d.gossipKeys, err = openFiles(d.parseGossipKeys, d.file(GossipKeysFile))
 	}
 	if errors.Is(err, os.ErrNotExist) {
-		err = fmt.Errorf("%w; use the TLS directory of one node that 'muster tls init' has made, such as pki/n1", err)
+		err = fmt.Errorf("%w; use one of the per-node TLS directories created by 'muster tls init', such as pki/n1",
+			err)
 	}
 	if err != nil {
 		return nil, err
@@ -66,11 +67,12 @@ func OpenNodeDir(path string, log *slog.Logger) (d *NodeDir, err error) {
 	const readableByAll = 0o004
 	for _, name := range []string{KeyFile, GossipKeysFile, ServicesKeyFile} {
 		if info, err := os.Stat(d.file(name)); err == nil && info.Mode().Perm()&readableByAll != 0 {
-			log.Warn("all users of this machine may read a key: set its mode to 0600 or 0640", "file", d.file(name))
+			log.Warn("key file is world-readable", "file", d.file(name), "hint", "set its mode to 0600 or 0640")
 		}
 	}
 	if _, err := os.Stat(d.file(CAKeyFile)); err == nil {
-		log.Warn("a node does not need the key of the CA: keep it on another machine", "file", d.file(CAKeyFile))
+		log.Warn("found CA private key in the node's TLS directory", "file", d.file(CAKeyFile),
+			"hint", "nodes do not need this key; keep it on another machine")
 	}
 	return d, nil
 }
@@ -164,7 +166,7 @@ func (c *nodeCertificates) verifyClient(sent []*x509.Certificate) error {
 	// parseServicesCA refuses a services' CA that verifies under ca.crt. But it can't see that if
 	// the files lack an intermediate between the two, and a client could send that intermediate.
 	if slices.ContainsFunc(sent, c.services.has) {
-		return errors.New("the certificate is from the services' CA")
+		return errors.New("certificate was issued by the services CA, not the cluster CA")
 	}
 	chain, err := verify(sent, c.roots, x509.ExtKeyUsageClientAuth)
 	if err == nil {
@@ -199,7 +201,8 @@ func (d *NodeDir) verifyOwn(own []*x509.Certificate, roots *x509.CertPool) ([]*x
 		_, err = verify(own, roots, x509.ExtKeyUsageClientAuth)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w; a CA in %s must have issued it for server and client authentication", err, CAFile)
+		return nil, fmt.Errorf("%w; the certificate must be issued by a CA in %s and be valid for both server and "+
+			"client authentication", err, CAFile)
 	}
 	return chain, nil
 }
@@ -223,7 +226,7 @@ func (d *NodeDir) PeerConfig() *tls.Config { return d.certificates.Get().peer }
 // long, so Identify verifies them again, with the current time and the current CAs.
 func (d *NodeDir) Identify(sent []*x509.Certificate, role Role) (Identity, error) {
 	if d.certificates.Get().verifyClient(sent) != nil {
-		return Identity{}, errors.New("the certificate has expired, or its CA is no longer trusted")
+		return Identity{}, errors.New("certificate has expired or its CA is no longer trusted")
 	}
 	return requireIdentity(sent[0], d.cluster, role)
 }
@@ -249,11 +252,11 @@ func (d *NodeDir) Err() error {
 		return nil
 	}
 	if time.Now().After(s.CAExpiresAt) {
-		return fmt.Errorf("a CA in its chain has expired at %s: renew or rotate that CA",
+		return fmt.Errorf("a CA in the node's certificate chain expired at %s; renew or rotate that CA",
 			s.CAExpiresAt.Format(time.RFC3339))
 	}
 	if time.Now().After(s.ExpiresAt) {
-		return fmt.Errorf("its certificate has expired at %s: renew it with 'muster tls issue'",
+		return fmt.Errorf("the node's certificate expired at %s; renew it with 'muster tls issue'",
 			s.ExpiresAt.Format(time.RFC3339))
 	}
 	return nil

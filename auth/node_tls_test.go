@@ -98,10 +98,10 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 		testutil.Concatenate(t, dir+"/tls.key", from+"/tls.key")
 	}
 	for want, corrupt := range map[string]func(t *testing.T, pki, dir string){
-		"tls.crt: the file must contain": func(t *testing.T, _, dir string) {
+		"tls.crt: file must contain": func(t *testing.T, _, dir string) {
 			testutil.WriteFile(t, dir+"/tls.crt", "")
 		},
-		"ca.crt: the file must contain": func(t *testing.T, _, dir string) {
+		"ca.crt: file must contain": func(t *testing.T, _, dir string) {
 			testutil.WriteFile(t, dir+"/ca.crt",
 				string(must(os.ReadFile(dir+"/ca.crt")))+"-----BEGIN CERTIFICATE-----\nMIIB")
 		},
@@ -112,14 +112,14 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 		"by unknown authority": func(t *testing.T, _, dir string) {
 			testutil.Concatenate(t, dir+"/ca.crt", other+"/ca.crt")
 		},
-		"the role": func(t *testing.T, pki, dir string) { replacePair(t, dir, pki+"/operator") },
-		"gossip.keys has no key": func(t *testing.T, _, dir string) {
+		"has role": func(t *testing.T, pki, dir string) { replacePair(t, dir, pki+"/operator") },
+		"gossip.keys contains no keys": func(t *testing.T, _, dir string) {
 			testutil.WriteFile(t, dir+"/gossip.keys", "\n")
 		},
 		"gossip.keys: line 2 is ": func(t *testing.T, _, dir string) {
 			testutil.WriteFile(t, dir+"/gossip.keys", "\nc2hvcnQ=")
 		},
-		"tls.crt has expired": func(t *testing.T, pki, _ string) {
+		"tls.crt expired at": func(t *testing.T, pki, _ string) {
 			// in the year 2000
 			synctest.Test(t, func(t *testing.T) { replacePair(t, pki+"/n1", testutil.NewPKI(t)+"/n1") })
 		},
@@ -278,7 +278,7 @@ func TestNothingIsWrittenThatDoesNotWork(t *testing.T) {
 		testutil.WriteFile(t, pki+"/gossip.keys", "short")
 		wantRefusal(": gossip.keys: line 1")
 		time.Sleep(11 * 365 * 24 * time.Hour)
-		wantRefusal("the CA in " + pki + " has expired")
+		wantRefusal("the CA in " + pki + " expired at")
 
 		dir := t.TempDir()
 		good, expired := auth.Subject{Role: auth.RoleNode, Name: "n1"}, auth.Subject{

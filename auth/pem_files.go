@@ -39,7 +39,7 @@ func parseKeyPair(dir string, certificate, key []byte) (*tls.Certificate, []*x50
 		return nil, nil, inFile(path, err)
 	}
 	if expiry := expiryOf(chain); time.Now().After(expiry) {
-		return nil, nil, fmt.Errorf("%s has expired at %s: renew it, for example with 'muster tls issue'",
+		return nil, nil, fmt.Errorf("certificate %s expired at %s; renew it, for example with 'muster tls issue'",
 			path, expiry.Format(time.RFC3339))
 	}
 	pair, err := tls.X509KeyPair(withoutBOM(certificate), withoutBOM(key))
@@ -67,12 +67,12 @@ func parseCertificates(text []byte) (certificates []*x509.Certificate, err error
 		}
 		certificate, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			return nil, fmt.Errorf("block %d is not a certificate: %w", blocks, err)
+			return nil, fmt.Errorf("PEM block %d is not a valid certificate: %w", blocks, err)
 		}
 		certificates = append(certificates, certificate)
 	}
 	if len(certificates) == 0 || blocks != bytes.Count(text, []byte("-----BEGIN")) {
-		return nil, errors.New("the file must contain complete certificates in the PEM format")
+		return nil, errors.New("file must contain complete PEM-encoded certificates")
 	}
 	return certificates, nil
 }

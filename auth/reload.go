@@ -71,13 +71,13 @@ func (f *Files[T]) Reload(log *slog.Logger) (changed bool) {
 	changed, err := f.load()
 	if err != nil {
 		if err.Error() != f.failure.Swap(err.Error()) {
-			log.Warn("a changed file can't be used, so its old content stays in use", "error", err)
+			log.Warn("failed to reload file, keeping previous contents", "error", err)
 		}
 		return false
 	}
 	f.failure.Store("")
 	if changed {
-		log.Info("changed files were loaded", "files", f.paths)
+		log.Info("reloaded changed files", "files", f.paths)
 	}
 	return changed
 }

@@ -49,7 +49,7 @@ func nameIn(c *x509.Certificate) (cluster, name string, _ error) {
 			return id.Host, service, nil
 		}
 	}
-	return "", "", errors.New("the certificate needs exactly one URI SAN of the form spiffe://CLUSTER/service/NAME")
+	return "", "", errors.New("certificate must have exactly one URI SAN of the form spiffe://CLUSTER/service/NAME")
 }
 
 // IssuedCertificate is what a node returns for a certificate request.
@@ -153,7 +153,7 @@ func (c *ServiceCertificate) Verify(sent []*x509.Certificate, usage x509.ExtKeyU
 		return Peer{}, err
 	}
 	if cluster != c.cluster {
-		return Peer{}, fmt.Errorf("the certificate is for the cluster %.80q, not for %q", cluster, c.cluster)
+		return Peer{}, fmt.Errorf("certificate was issued for cluster %.80q, not %q", cluster, c.cluster)
 	}
 	chain, err := verify(sent[:1], c.pool, usage)
 	if err != nil {
@@ -194,8 +194,8 @@ func LoadServiceCertificate(dir, service string) (*ServiceCertificate, error) {
 		foreign = foreign || name != service
 	}
 	if foreign {
-		return nil, fmt.Errorf("%s has certificates that are not those of service %s, "+
-			"and they would be overwritten: use another directory", dir, service)
+		return nil, fmt.Errorf("refusing to overwrite certificates in %s that do not belong to service %s; "+
+			"use a different directory", dir, service)
 	}
 	c, _ := parseServiceCertificate(chain, key, roots)
 	return c, nil

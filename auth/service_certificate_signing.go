@@ -62,23 +62,23 @@ func (d *NodeDir) SignService(service, request string, validity time.Duration) (
 func publicKeyOf(text string, template *x509.Certificate) (crypto.PublicKey, error) {
 	block, _ := pem.Decode([]byte(text))
 	if block == nil {
-		return nil, errors.New("must be a certificate request in the PEM format")
+		return nil, errors.New("must be a PEM-encoded certificate request")
 	}
 	request, err := x509.ParseCertificateRequest(block.Bytes)
 	if err != nil {
-		return nil, errors.New("is not a valid certificate request")
+		return nil, errors.New("malformed certificate request")
 	}
 
 	if asksForOtherNames(request, template) {
 		names := append([]string{template.URIs[0].String()}, template.DNSNames...)
-		return nil, fmt.Errorf("asks for other names than %s; leave the names out", strings.Join(names, ", "))
+		return nil, fmt.Errorf("must not request names other than %s; omit the names from the request",
+			strings.Join(names, ", "))
 	}
 	if !isAcceptedKey(request.PublicKey) {
-		return nil, errors.New("needs a key of ECDSA with at least 256 bits, " +
-			"of Ed25519, or of RSA with 2048 to 4096 bits")
+		return nil, errors.New("key must be ECDSA (at least 256 bits), Ed25519 or RSA (2048 to 4096 bits)")
 	}
 	if request.CheckSignature() != nil {
-		return nil, errors.New("is not signed with its own key")
+		return nil, errors.New("signature does not match the public key in the request")
 	}
 	return request.PublicKey, nil
 }
@@ -121,7 +121,7 @@ func (ca *servicesCA) sign(
 	now := time.Now().Truncate(time.Second)
 	expiry := expiryOf(ca.chain)
 	if !now.Before(expiry) {
-		err := fmt.Errorf("the services' CA has expired at %s: rotate it", expiry.Format(time.RFC3339))
+		err := fmt.Errorf("the services CA expired at %s and must be rotated", expiry.Format(time.RFC3339))
 		return IssuedCertificate{}, err
 	}
 
@@ -145,7 +145,7 @@ func (ca *servicesCA) sign(
 	}
 	// The new certificate can be invalid, for example because the CA has name constraints.
 	if _, err := verify(chain, poolOf(ca.trusted), x509.ExtKeyUsageClientAuth); err != nil {
-		return IssuedCertificate{}, fmt.Errorf("the CA in %s can't issue this certificate: %w", ServicesCAFile, err)
+		return IssuedCertificate{}, fmt.Errorf("the CA in %s cannot issue this certificate: %w", ServicesCAFile, err)
 	}
 	return IssuedCertificate{
 		Chain:     string(encodeCertificates(chain)),

@@ -26,9 +26,9 @@ const (
 )
 
 // ErrNoServicesCA means that a node can't issue certificates to services.
-var ErrNoServicesCA = errors.New("this node has no CA for services: " +
+var ErrNoServicesCA = errors.New("no services CA is configured on this node; " +
 	"copy " + ServicesCAFile + " and " + ServicesKeyFile +
-	", which 'muster tls init' makes, into the TLS directory of each node")
+	" (created by 'muster tls init') into each node's TLS directory")
 
 // servicesCA issues the certificates of services. It is one version of the files.
 // Its methods are safe for concurrent use.
@@ -58,7 +58,7 @@ func (d *NodeDir) parseServicesCA(certificates, key []byte, clusterCAs []*x509.C
 	}
 	path := d.file(ServicesCAFile)
 	if certificates == nil || key == nil {
-		return nil, fmt.Errorf("%s and %s belong together, but one is missing", path, d.file(ServicesKeyFile))
+		return nil, fmt.Errorf("found only one of %s and %s; both are required", path, d.file(ServicesKeyFile))
 	}
 	trusted, err := parseCertificates(certificates)
 	if err != nil {
@@ -66,20 +66,21 @@ func (d *NodeDir) parseServicesCA(certificates, key []byte, clusterCAs []*x509.C
 	}
 	for _, c := range trusted {
 		if !c.IsCA {
-			return nil, fmt.Errorf("%s: %q is not a CA", path, c.Subject)
+			return nil, fmt.Errorf("%s: %q is not a CA certificate", path, c.Subject)
 		}
 		vouchesForIt := func(clusterCA *x509.Certificate) bool {
 			return sameKey(c, clusterCA) || signedBy(c, clusterCA)
 		}
 		if slices.ContainsFunc(clusterCAs, vouchesForIt) {
-			return nil, fmt.Errorf("%s: %q verifies under %s, so its key could issue an operator's certificate: "+
-				"use a separate CA, such as the one that 'muster tls init' makes for services", path, c.Subject, CAFile)
+			return nil, fmt.Errorf("%s: %q chains to a CA in %s, so its key could issue operator certificates; "+
+				"use a separate CA, such as the services CA created by 'muster tls init'", path, c.Subject, CAFile)
 		}
 	}
 
 	issuer, parsedKey := certificateOfKey(trusted, key)
 	if issuer == nil {
-		return nil, fmt.Errorf("%s is not the unencrypted key of a CA in %s", d.file(ServicesKeyFile), path)
+		return nil, fmt.Errorf("%s is not an unencrypted private key matching a CA certificate in %s",
+			d.file(ServicesKeyFile), path)
 	}
 	return &servicesCA{
 		cluster: d.cluster,
@@ -166,13 +167,13 @@ func (ca *CA) CopyServicesCA() (dirs []string, _ error) {
 		return nil, err
 	}
 	if files == nil {
-		return nil, fmt.Errorf("%s has no %s and %s: 'muster tls init' makes them",
+		return nil, fmt.Errorf("%s does not contain %s and %s; create them with 'muster tls init'",
 			ca.dir, ServicesCAFile, ServicesKeyFile)
 	}
 	trusted, err := parseCertificates(files[0].content)
 	issuer, _ := certificateOfKey(trusted, files[1].content)
 	if err != nil || issuer == nil {
-		return nil, fmt.Errorf("nothing was copied, because %s is not the key of a CA in %s",
+		return nil, fmt.Errorf("%s does not match any CA certificate in %s; nothing was copied",
 			filepath.Join(ca.dir, ServicesKeyFile), ServicesCAFile)
 	}
 

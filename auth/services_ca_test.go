@@ -132,7 +132,7 @@ func TestServicesCAMustNotVerifyUnderTheClustersCA(t *testing.T) {
 		},
 	} {
 		ca, d := signingNode(t)
-		if got := d.replace(files(ca)...); !strings.Contains(got, "could issue an operator's certificate") {
+		if got := d.replace(files(ca)...); !strings.Contains(got, "could issue operator certificates") {
 			t.Errorf("%s: the node has the error %q", name, got)
 		}
 	}
@@ -176,7 +176,7 @@ func TestIntermediateOfAnotherCA(t *testing.T) {
 		}
 		time.Sleep(time.Hour)
 		restarted := orPanic(OpenNodeDir(d.path, slog.New(slog.DiscardHandler))) // The registry must keep working.
-		if _, err := restarted.issueTo("shop"); !strings.Contains(fmt.Sprint(err), "CA has expired") {
+		if _, err := restarted.issueTo("shop"); !strings.Contains(fmt.Sprint(err), "CA expired") {
 			t.Errorf("got %v, want an expired CA", err)
 		}
 	})

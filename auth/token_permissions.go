@@ -44,18 +44,13 @@ func (p Permission) On(service string) string {
 	}
 }
 
-// WithAdvice is like [Permission.On], and also names the flag that grants the permission.
+// WithAdvice is like [Permission.On], but also explains how to obtain the permission.
 func (p Permission) WithAdvice(service string) string {
-	text := fmt.Sprintf("%s; 'muster token create' grants it with --%s", p.On(service), p)
-	switch {
-	case p == Operator:
-		return text + ", or use the certificate of an operator with --tls-dir"
-	case service == AllServices:
-		return text + " '*'"
-	case service != "":
-		return text + " " + service
+	const advice = "create a token that has it with 'muster token create'"
+	if p == Operator {
+		return p.On(service) + "; use an operator certificate, or " + advice
 	}
-	return text
+	return p.On(service) + "; " + advice
 }
 
 // RequireForChecks calls require with each permission that the health checks of an instance need,
@@ -118,7 +113,7 @@ func (p *Permissions) validate() error {
 	if !namesService && !isForCluster {
 		return &registry.InvalidError{
 			Field:  "permissions",
-			Reason: "must include one of read, write, identity, metrics, backup and operator",
+			Reason: "must include at least one of read, write, identity, metrics, backup or operator",
 		}
 	}
 	if err := p.Read.Validate("permissions.read"); err != nil {
@@ -156,7 +151,7 @@ func (p Patterns) Match(service string) bool {
 // Validate returns nil or a [registry.InvalidError] for a field.
 func (p Patterns) Validate(field string) error {
 	if len(p) > maxPatterns {
-		reason := fmt.Sprintf("has %d patterns, and the limit is %d", len(p), maxPatterns)
+		reason := fmt.Sprintf("too many patterns: got %d, limit is %d", len(p), maxPatterns)
 		return &registry.InvalidError{Field: field, Reason: reason}
 	}
 	for _, pattern := range p {
@@ -165,7 +160,7 @@ func (p Patterns) Validate(field string) error {
 			name = prefix + "x" // A prefix is valid if it begins a valid name.
 		}
 		if !registry.ValidName(name) {
-			reason := fmt.Sprintf("has %q, which is neither the name of a service nor a prefix such as pay*", pattern)
+			reason := fmt.Sprintf("invalid pattern %q: must be a service name or a prefix such as pay*", pattern)
 			return &registry.InvalidError{Field: field, Reason: reason}
 		}
 	}

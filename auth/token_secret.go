@@ -35,7 +35,8 @@ func (t *Token) Expired(at time.Time) bool {
 // Validate returns nil or a [registry.InvalidError].
 func (t *Token) Validate() error {
 	if !registry.ValidName(t.Name) {
-		return &registry.InvalidError{Field: "name", Reason: "must be valid as the name of a service, such as web-shop"}
+		return &registry.InvalidError{Field: "name", Reason: "must follow the rules for service names, for " +
+			"example web-shop"}
 	}
 	return t.Permissions.validate()
 }
@@ -56,7 +57,8 @@ func NewSecret() Secret { return Secret(secretPrefix + rand.Text()) }
 func ParseSecret(text string) (Secret, error) {
 	text = strings.TrimSpace(text)
 	if text == "" || strings.ContainsFunc(text, func(c rune) bool { return c <= ' ' || c > '~' }) {
-		return "", errors.New("a token must be one word: only the secret that 'muster token create' has printed")
+		return "", errors.New("malformed token: expected only the secret printed by 'muster token create', without " +
+			"spaces or other text")
 	}
 	return Secret(text), nil
 }

@@ -7,13 +7,15 @@
 //		// The breaker rejected the call; charge did not run.
 //	}
 //
-// A [Breaker] has three states. While closed, it lets every call through and counts the results.
-// When too many calls fail, it opens and rejects every call. After the open time it is
-// half-open and admits a few calls as probes. Their results close the breaker or open it again.
+// A [Breaker] has three states. While closed, it admits every call and records the outcomes. When
+// too many calls fail, it opens and rejects every call. Once the open time has elapsed, it becomes
+// half-open and admits a limited number of probe calls, whose outcomes either close the breaker or
+// reopen it.
 //
-// A result counts only if the breaker has not changed its state since the call began. A late result
-// says nothing about a service that may have restarted in the meantime.
+// An outcome counts only if the breaker has not changed state since the call began, because a late
+// outcome may describe a service that has since restarted.
 //
-// The breaker recovers however a call ends. If the function panics or exits its goroutine, the call
-// counts as a failure. If a probe never returns, it fails after [Config].ProbeLease.
+// The breaker can recover no matter how a call ends. If the function panics or calls
+// [runtime.Goexit], the call counts as a failure. A probe that never returns counts as failed after
+// [Config].ProbeLease.
 package breaker

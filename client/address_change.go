@@ -21,9 +21,10 @@ const (
 	addressChecks = 3
 )
 
-// AwaitAddressChange takes a result of [Client.LocalAddress], and waits until this machine reaches
-// the nodes from another address. It returns that address about 10 s after the change. A missing
-// route is no change. The only error is that of ctx.
+// AwaitAddressChange blocks until the local address that this machine uses to reach the nodes
+// differs from address, which should be a result of [Client.LocalAddress]. It returns the new
+// address about 10 seconds after the change. Losing the route to the nodes does not count as a
+// change. It returns an error only if ctx is done.
 func (c *Client) AwaitAddressChange(ctx context.Context, address string) (string, error) {
 	w := addressWatch{nodes: c.knownNodes, routesTo: routesTo, isLocal: ipaddr.IsLocal, find: c.LocalAddress}
 	return w.awaitChange(ctx, address)

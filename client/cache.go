@@ -136,7 +136,7 @@ func (c *cache) use(service string) (*cachedService, error) {
 	s := c.services[service]
 	if s == nil {
 		if len(c.services) >= maxServices && !c.evict() {
-			return nil, fmt.Errorf("%w: cannot watch %q besides %d others", ErrTooMany, service, maxServices)
+			return nil, fmt.Errorf("%w: cannot watch %q because the limit is %d", ErrTooMany, service, maxServices)
 		}
 		s = newCachedService(service)
 		c.services[service] = s
@@ -165,7 +165,7 @@ func (c *cache) stopWaiting(s *cachedService) {
 		if s.state == joining {
 			s.state = overdue
 			s.wakeWatchers()
-			c.markOutdated(fmt.Errorf("no node has responded for %q within %s", s.name, joinTimeout))
+			c.markOutdated(fmt.Errorf("no node returned service %q within %s", s.name, joinTimeout))
 		}
 	})
 }

@@ -21,7 +21,7 @@ const (
 )
 
 var errNotRegisteredAgain = errors.New(
-	"the cluster was replaced by another one, and instances have not registered there yet")
+	"cluster was replaced and instances have not re-registered with the new cluster yet")
 
 // awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node
 // responded. An empty registry would fail calls to instances that work. It returns when each

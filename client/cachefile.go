@@ -53,7 +53,7 @@ func (c *Client) loadCacheFile(policies policyDecoder) {
 		return
 	}
 	if err != nil {
-		c.config.Logger.Warn("cache file ignored", "file", c.config.CacheFile, "error", err)
+		c.config.Logger.Warn("ignoring unusable cache file", "file", c.config.CacheFile, "error", err)
 		return
 	}
 	c.cache.nodes = saved.nodes
@@ -84,7 +84,7 @@ func readCacheFile(path string) (*savedCache, error) {
 		return nil, fmt.Errorf("unsupported format %d; this version reads format %d", file.Format, cacheFileFormat)
 	}
 	if sum := checksum(file.Services); sum != file.Checksum {
-		return nil, fmt.Errorf("corrupted file: checksum %d instead of %d", sum, file.Checksum)
+		return nil, fmt.Errorf("corrupted file: checksum is %d, expected %d", sum, file.Checksum)
 	}
 	var services []savedService
 	if err := json.Unmarshal(file.Services, &services); err != nil {
@@ -92,7 +92,7 @@ func readCacheFile(path string) (*savedCache, error) {
 	}
 	for _, s := range services {
 		if slices.ContainsFunc(s.Instances, func(i registry.Instance) bool { return i.ID == "" }) {
-			return nil, fmt.Errorf("corrupted file: an instance of service %q has no id", s.Service)
+			return nil, fmt.Errorf("corrupted file: an instance of service %q has no ID", s.Service)
 		}
 	}
 	return &savedCache{services: services, nodes: file.Nodes}, nil
@@ -152,7 +152,7 @@ func (c *Client) saveCacheFile(ctx context.Context) {
 		concurrent.Sleep(ctx, cacheFileDelay)
 		err := writeCacheFile(c.config.CacheFile, c.cache.saved())
 		if err != nil && !failing {
-			c.config.Logger.Warn("could not write the cache file", "file", c.config.CacheFile, "error", err)
+			c.config.Logger.Warn("failed to write cache file", "file", c.config.CacheFile, "error", err)
 		}
 		failing = err != nil
 	}

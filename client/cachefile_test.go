@@ -174,7 +174,7 @@ func TestCorruptedCacheFileIsIgnored(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 			_ = c.Close()
-			if !strings.Contains(log.String(), "cache file ignored") {
+			if !strings.Contains(log.String(), "ignoring unusable cache file") {
 				t.Errorf("%s: the log says %q, want a warning that the file is ignored", name, log.String())
 			}
 		}

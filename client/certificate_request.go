@@ -9,11 +9,12 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// ErrNoCertificate means that the client has no valid certificate for its [Config.Identity]. The
-// error says why. The client keeps trying.
+// ErrNoCertificate indicates that the client has no valid certificate for its [Config.Identity].
+// The returned error includes the cause. The client keeps trying to obtain a certificate in the
+// background.
 var ErrNoCertificate = mtls.ErrNoCertificate
 
-// Identity implements [lb.Source]. Applications use [Client.IdentityStatus].
+// Identity implements [lb.Source]. Applications should use [Client.IdentityStatus] instead.
 func (c *Client) Identity() *mtls.Identity { return c.identity }
 
 // openIdentity returns nil if the configuration has no identity.
@@ -43,14 +44,15 @@ func (c *Client) renewCertificate(ctx context.Context) (*auth.ServiceCertificate
 	return certificate, err
 }
 
-// IdentityStatus describes the certificate for [Config.Identity].
+// IdentityStatus describes the state of the certificate for [Config.Identity].
 type IdentityStatus struct {
-	ExpiresAt time.Time // zero before the first certificate
-	Failures  int       // renewals that have failed in a row; alert at 3
-	Err       error     // of the last renewal
+	ExpiresAt time.Time // when the certificate expires; zero until one is issued
+	Failures  int       // number of consecutive failed renewals; consider alerting at 3
+	Err       error     // error from the last renewal, or nil if it succeeded
 }
 
-// IdentityStatus returns the current status. It is zero if the client has no identity.
+// IdentityStatus returns the current state of the client's certificate. It returns the zero value
+// if the client has no identity.
 func (c *Client) IdentityStatus() (status IdentityStatus) {
 	if id := c.identity; id != nil {
 		s := id.State()

@@ -19,48 +19,50 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// Errors of the client. Errors of the registry, such as [registry.ErrServiceNotFound], work with
-// [errors.Is], too.
+// These errors are returned by the client. Errors from the registry, such as
+// [registry.ErrServiceNotFound], can also be matched with [errors.Is].
 var (
-	// ErrClosed is returned after [Client.Close].
+	// ErrClosed is returned by calls made after [Client.Close].
 	ErrClosed = errors.New("client: closed")
 
-	// ErrNoLeader means that a node has reported that the cluster has no leader, for example
-	// because most nodes are down. Writes and [Linearizable] reads need a leader.
+	// ErrNoLeader indicates that the cluster has no leader, for example because it has lost quorum.
+	// Writes and [Linearizable] reads require a leader.
 	ErrNoLeader = fault.ErrNoLeader
 
-	// ErrOutcomeUnknown means that a write was sent, but its result did not arrive. The write may
-	// have been applied, or may still be. It is safe to retry the call. The error also matches its
-	// cause, such as [ErrNoLeader].
+	// ErrOutcomeUnknown indicates that a write was sent but no result was received. The write may
+	// have been applied, or may still be applied later. It is safe to retry the call. The returned
+	// error also matches the underlying cause, such as [ErrNoLeader].
 	ErrOutcomeUnknown = fault.ErrOutcomeUnknown
 
-	// ErrUnauthorized means that the token is missing, wrong, expired or revoked. The client keeps
-	// its cache, and retries its heartbeats and watches until a node accepts it again, for example
-	// after [Config.TokenFile] has changed.
+	// ErrUnauthorized indicates that the token is missing, invalid, expired or revoked. The client
+	// keeps its cache and retries heartbeats and watches until it can authenticate again, for
+	// example after [Config.TokenFile] is updated.
 	ErrUnauthorized = api.ErrUnauthorized
 
-	// ErrForbidden means that the token lacks a permission. The error names it.
+	// ErrForbidden indicates that the token does not grant a required permission. The returned
+	// error names the permission.
 	ErrForbidden = api.ErrForbidden
 
-	// ErrLost is yielded by a watch if no node responds. The last snapshot may be outdated.
-	// The watch continues.
-	ErrLost = errors.New("client: no node responds")
+	// ErrLost is yielded by a watch when no node is responding, which means that the last snapshot
+	// may be stale. The watch keeps running.
+	ErrLost = errors.New("client: no node is responding")
 
-	// ErrNewHistory is yielded by a watch if the cluster was restored from older data or replaced
-	// by another cluster. The next snapshot may be older than the last one.
-	ErrNewHistory = errors.New("client: the history of the cluster has changed")
+	// ErrNewHistory is yielded by a watch when the cluster was restored from older data or replaced
+	// by another cluster. The next snapshot may be older than the previous one.
+	ErrNewHistory = errors.New("client: cluster was restored from older data or replaced")
 
-	// ErrTooMany is returned if the client watches as many services as one stream can carry.
-	ErrTooMany = errors.New("client: too many services are watched")
+	// ErrTooMany is returned when the client is already watching the maximum number of services
+	// that one stream can carry.
+	ErrTooMany = errors.New("client: too many watched services")
 
-	// ErrTooLarge means that the instances of one service exceed the limit of the client, which is
-	// 64 MiB for a watch. The client asks for the service again every 30 s. Its other services are
+	// ErrTooLarge indicates that the instances of a service exceed the client's size limit, which
+	// is 64 MiB for a watch. The client retries that service every 30 seconds. Other services are
 	// not affected.
 	ErrTooLarge = apiclient.ErrTooLarge
 
-	// ErrOtherCluster is returned if only nodes of another cluster respond. If that continues for
-	// 30 s at an address in [Config.Addrs], the client switches to that cluster. It does not wait
-	// for one that was recovered from its own.
+	// ErrOtherCluster is returned when the only nodes that respond belong to a different cluster.
+	// If this persists for 30 seconds at an address in [Config.Addrs], the client switches to that
+	// cluster. It switches immediately if the new cluster was recovered from the original one.
 	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
 
@@ -70,7 +72,8 @@ const (
 	defaultLinger  = 2 * time.Minute
 )
 
-// Client is a client of one cluster. It is safe for concurrent use. An application needs only one.
+// Client is a client for a single Muster cluster. It is safe for concurrent use, and an application
+// normally needs only one.
 type Client struct {
 	apiOwner
 
@@ -92,8 +95,8 @@ type apiOwner = apiclient.Owner
 
 var _ lb.Source = (*Client)(nil)
 
-// New returns a client. It reads the files of the configuration, but does not connect to the
-// registry, which may be down.
+// New returns a client with the given configuration. It reads the files named in config but does
+// not connect to the registry, so it succeeds even if the registry is down.
 func New(config Config) (*Client, error) {
 	if err := config.validate(); err != nil {
 		return nil, err
@@ -144,12 +147,12 @@ func New(config Config) (*Client, error) {
 	return c, nil
 }
 
-// Close stops all watches and heartbeats and waits for them. It cancels dials and tries that no
-// call needs any more. Watches end with [ErrClosed]. Close does not deregister instances: their
-// leases expire. Use [Registration.Close] for that.
+// Close stops all watches and heartbeats and waits for them to finish. Watches end with
+// [ErrClosed], and leftover dials and tries are canceled. Close does not deregister instances;
+// their leases simply expire. To deregister an instance, use [Registration.Close].
 //
-// Drains no longer wait for this client, so first stop everything that calls instances which the
-// client has discovered. The error is always nil.
+// Drains do not wait for a closed client, so stop sending traffic to discovered instances before
+// calling Close. The returned error is always nil.
 func (c *Client) Close() error {
 	c.endWatch()
 	c.cache.mu.Lock() // so that Listener starts no goroutine after this
@@ -161,10 +164,11 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// Logger returns [Config.Logger] or its default. Packages lb, mesh and grpcresolver use it.
+// Logger returns [Config.Logger], or the default logger if none was configured. It is used by
+// packages lb, mesh and grpcresolver.
 func (c *Client) Logger() *slog.Logger { return c.config.Logger }
 
-// UsesTLS reports whether the client reaches the nodes with TLS, as a secure cluster requires.
+// UsesTLS reports whether the client connects to the nodes over TLS, as a secure cluster requires.
 func (c *Client) UsesTLS() bool { return c.calls.UsesTLS() }
 
 // callTracer records the calls of the application.

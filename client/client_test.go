@@ -29,7 +29,7 @@ func TestConfigErrorsAreReportedTogether(t *testing.T) {
 		t.Fatal("the configuration was accepted")
 	}
 	for _, part := range []string{
-		`Addrs[1]: "n2:99999" is not a node address`, `Addrs[2]: ""`, `Addrs[3]: "ftp://n3"`, "Timeout",
+		`Addrs[1]: invalid node address "n2:99999"`, `Addrs[2]: `, `Addrs[3]: `, `"ftp://n3"`, "Timeout",
 		"Linger", "node:",
 	} {
 		if !strings.Contains(err.Error(), part) {

@@ -22,90 +22,96 @@ import (
 // maxNameLength is the limit for [Config.Name] in bytes.
 const maxNameLength = 128
 
-// Config configures a [Client]. With the zero value, the client takes its addresses and credentials
-// from the same environment variables as the command line.
+// Config configures a [Client]. The zero value is valid: the client then reads its addresses and
+// credentials from the same environment variables as the muster command.
 type Config struct {
-	// Addrs are the addresses of some nodes of one cluster, such as http://127.0.0.1:7300. Without
-	// a scheme, HTTP is used, or HTTPS if there is a CAFile or a TLSDir. The client discovers the
-	// other nodes, but watches there only if the configured ones fail. So list all nodes that should
-	// share the load, including read replicas. An address may also be that of a load balancer, with
-	// a path prefix: https://tools.example/muster.
+	// Addrs lists the addresses of one or more nodes in the cluster, such as http://127.0.0.1:7300.
+	// The scheme defaults to HTTP, or to HTTPS if CAFile or TLSDir is set. The client discovers the
+	// remaining nodes, but uses them for watches only if the configured nodes fail, so list every
+	// node that should share the load, including read replicas. An address may also point to a load
+	// balancer and include a path prefix, as in https://tools.example/muster.
 	//
-	// The default is the environment variable MUSTER_ADDR, with commas between the addresses, or else
-	// 127.0.0.1:7300.
+	// If Addrs is empty, the client uses the comma-separated list in the MUSTER_ADDR environment
+	// variable, or 127.0.0.1:7300 if that is not set.
 	Addrs []string
 
-	// InOrder makes the client try the nodes in the order of Addrs. By default the order is random,
-	// so that the clients spread over the nodes.
+	// InOrder makes the client try the nodes in the order listed in Addrs. By default the order is
+	// random, which spreads clients across the nodes.
 	InOrder bool
 
-	// Token is the secret of a token for a secure cluster, and TokenFile is a file that contains
-	// one. The client notices when the file changes. Set at most one of them. Unless TLSDir is set,
-	// the default is the environment variable MUSTER_TOKEN_FILE, or else MUSTER_TOKEN. With a
-	// token, addresses on other machines must use HTTPS.
+	// Token is the token secret used to authenticate to a secure cluster. TokenFile is the path of
+	// a file that contains the secret, and is reloaded when it changes. The two are mutually
+	// exclusive. If neither is set and TLSDir is empty, the client uses the MUSTER_TOKEN_FILE
+	// environment variable, falling back to MUSTER_TOKEN. When a token is used, all non-loopback
+	// addresses must use HTTPS.
 	Token, TokenFile string
 
-	// CAFile is a file with the cluster's CA certificates. TLSDir is the TLS directory of an
-	// operator, whose certificate has all permissions; applications should use a token. The client
-	// notices when the files change. If neither these nor TLSConfig nor Transport are set, the
-	// defaults are the environment variables MUSTER_CA_FILE and MUSTER_TLS_DIR.
+	// CAFile is the path of a file that contains the cluster's CA certificates. TLSDir is the path
+	// of an operator's TLS directory. An operator certificate grants all permissions, so
+	// applications should use a token instead. The files are reloaded when they change. If CAFile,
+	// TLSDir, TLSConfig and Transport are all unset, the client uses the MUSTER_CA_FILE and
+	// MUSTER_TLS_DIR environment variables.
 	CAFile, TLSDir string
 
-	// Identity is the service as which this application calls and is called with mutual TLS; see
-	// docs/guides/mutual-tls.md. It needs a secure cluster, and a token with the permission
-	// identity. The client gets a certificate and renews it. Packages mesh and grpcresolver call with
-	// it. Servers use [Client.Listener].
+	// Identity is the service name that this application presents in mTLS connections, both as a
+	// caller and as a server; see docs/guides/mutual-tls.md. It requires a secure cluster and a
+	// token with the identity permission. The client obtains and renews the certificate
+	// automatically. Packages mesh and grpcresolver use it for outgoing calls, and
+	// [Client.Listener] uses it for incoming connections.
 	Identity string
 
-	// IdentityDir is a directory in which the client keeps tls.crt, tls.key and ca.crt for its
-	// identity. With it and a CacheFile, the application can start while the registry is down. Each
-	// client needs its own. If empty, the key is only in memory.
+	// IdentityDir is the directory where the client stores tls.crt, tls.key and ca.crt for its
+	// identity. Together with CacheFile, it allows the application to start while the registry is
+	// down. Clients must not share a directory. If IdentityDir is empty, the key is kept only in
+	// memory.
 	IdentityDir string
 
-	// RefusePlain makes [Client.Listener] accept only mutual TLS, even while the access rules are not
-	// enforced. It needs an Identity.
+	// RefusePlain makes [Client.Listener] reject plaintext connections even when the access rules
+	// are not enforced. It requires Identity to be set.
 	RefusePlain bool
 
-	// Name identifies the client in the result of a drain, if the client has not acknowledged a
-	// deregistration. It can have 128 bytes. By default it consists of the host name, the process
-	// id and a random part.
+	// Name identifies this client in the result of a drain if the client fails to acknowledge the
+	// deregistration. It must be at most 128 bytes long. The default is built from the host name,
+	// the process ID and a random suffix.
 	Name string
 
-	// Caller is the name of this application in the registry's lists of calls and watchers. It has
-	// the form of a service's name. By default it is the Identity, the first service that the
-	// client has registered, or else the name of the executable.
+	// Caller is the name under which this application appears in the registry's lists of calls and
+	// watchers. It must be a valid service name. It defaults to Identity, then to the first service
+	// that the client registers, and finally to the name of the executable.
 	Caller string
 
-	// CacheFile is a file for the cache, so that the application can start while the registry is
-	// down. Its directory must exist. Each client needs its own file. If empty, the cache is only
-	// in memory.
+	// CacheFile is the path of a file in which the cache is persisted, so that the application can
+	// start while the registry is down. The parent directory must exist, and clients must not share
+	// a file. If CacheFile is empty, the cache is kept only in memory.
 	CacheFile string
 
-	// Timeout limits Discover, DiscoverWith and Report if their context has no deadline. 0 means 10 s.
-	// It does not limit [Client.Register].
+	// Timeout is the time limit for Discover, DiscoverWith and Report when their context has no
+	// deadline. It does not apply to [Client.Register]. The default is 10 seconds.
 	Timeout time.Duration
 
-	// Linger is how long a service is still watched after its last use. 0 means 2 minutes.
+	// Linger is how long the client keeps watching a service after it was last used. The default is
+	// 2 minutes.
 	Linger time.Duration
 
-	// Logger receives a warning when the registry becomes unavailable, again once a minute while that
-	// lasts, and a message when it recovers. It also receives other problems that no call returns, and
-	// changes of the credential files. If nil, the client uses [slog.Default]. To log nothing, use
-	// [slog.DiscardHandler].
+	// Logger receives the client's log messages. The client logs a warning when the registry
+	// becomes unavailable, repeats it once a minute during the outage, and logs the recovery. It
+	// also logs background errors and changes to the credential files. If Logger is nil,
+	// [slog.Default] is used. To disable logging, use [slog.DiscardHandler].
 	Logger *slog.Logger
 
-	// TracerProvider records a span for each call that asks a node, but none for heartbeats and
-	// watches. If nil, the client uses the global provider of OpenTelemetry, which records nothing
-	// until the application sets one.
+	// TracerProvider is used to record a span for each call that contacts a node. Heartbeats and
+	// watches are not traced. If it is nil, the client uses the global OpenTelemetry provider,
+	// which records nothing until the application configures it.
 	TracerProvider trace.TracerProvider
 
-	// TLSConfig is used for addresses with https, for example for certificates of your own. It
-	// can't be combined with Transport.
+	// TLSConfig is the TLS configuration for HTTPS addresses. Use it, for example, to supply your
+	// own certificates. It cannot be combined with Transport.
 	TLSConfig *tls.Config
 
-	// Transport sends the requests. If nil, the client uses a transport of its own, with HTTP/1.
-	// Only that one limits the dials to each node, which helps if many clients start together. A
-	// transport with HTTP/2 needs pings to notice dead connections: see [http.HTTP2Config].
+	// Transport is used to send requests to the nodes. If it is nil, the client uses a built-in
+	// HTTP/1 transport. Only the built-in transport limits dials to each node, which helps when
+	// many clients start at once. An HTTP/2 transport must enable pings to detect dead connections;
+	// see [http.HTTP2Config].
 	Transport http.RoundTripper
 
 	commandSlot //nolint:unused // apiclient.CommandOf reaches it through a promoted method.
@@ -131,20 +137,20 @@ func (c Config) validate() error {
 		}
 	}
 	if len(c.Name) > maxNameLength {
-		fail("Name has %d bytes; the maximum is %d", len(c.Name), maxNameLength)
+		fail("Name is %d bytes long; the maximum is %d", len(c.Name), maxNameLength)
 	}
 	if strings.HasPrefix(c.Name, "node:") {
-		fail("Name is %q, but the prefix node: is reserved", c.Name)
+		fail(`invalid Name %q: the "node:" prefix is reserved`, c.Name)
 	}
 	if c.configuresTLS() && c.Transport != nil {
-		fail("CAFile, TLSDir and TLSConfig have no effect together with Transport: " +
-			"set the TLSClientConfig of the transport")
+		fail("CAFile, TLSDir and TLSConfig cannot be combined with Transport; " +
+			"set TLSClientConfig on the transport instead")
 	}
 	if c.Token != "" && c.TokenFile != "" {
-		fail("Token and TokenFile exclude each other")
+		fail("Token and TokenFile are mutually exclusive")
 	}
 	if c.Caller != "" && !registry.ValidName(c.Caller) {
-		fail("Caller is %q, but must be valid as the name of a service, such as web-shop", c.Caller)
+		fail("invalid Caller %q: must be a valid service name, such as web-shop", c.Caller)
 	}
 	needsIdentity := c.IdentityDir != "" || c.RefusePlain
 	if c.Identity != "" || needsIdentity {
@@ -153,10 +159,10 @@ func (c Config) validate() error {
 		}
 	}
 	if c.Timeout < 0 {
-		fail("Timeout is negative: %s", c.Timeout)
+		fail("invalid Timeout %s: must not be negative", c.Timeout)
 	}
 	if c.Linger < 0 {
-		fail("Linger is negative: %s", c.Linger)
+		fail("invalid Linger %s: must not be negative", c.Linger)
 	}
 	return errors.Join(errs...)
 }

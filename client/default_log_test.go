@@ -46,8 +46,8 @@ func TestOutageIsLoggedByDefaultWithoutFlooding(t *testing.T) {
 		wantLog := func(when string, warnings, recoveries int) {
 			t.Helper()
 			text := log.String()
-			if strings.Count(text, `WARN msg="the registry is unavailable"`) != warnings ||
-				strings.Count(text, `INFO msg="the registry is available again"`) != recoveries ||
+			if strings.Count(text, `WARN msg="registry is unavailable"`) != warnings ||
+				strings.Count(text, `INFO msg="registry is available again"`) != recoveries ||
 				strings.Count(text, "\n") != warnings+recoveries {
 				t.Fatalf("%s, want only %d warnings and %d recoveries:\n%s", when, warnings, recoveries, text)
 			}
@@ -130,7 +130,7 @@ func TestWrongSettingsAreNamedAsInTheConfig(t *testing.T) {
 	for address, want := range map[string]string{
 		testutil.FreeAddress(t):                     "connection refused",
 		secure.URL:                                  "Config.CAFile",
-		secure.Listener.Addr().String():             "https://, and give the ca.crt of the cluster with Config.CAFile",
+		secure.Listener.Addr().String():             "https:// and specify the cluster's ca.crt with Config.CAFile",
 		"https://" + plain.Listener.Addr().String(): "use http://",
 	} {
 		log := captureDefaultLog(t)

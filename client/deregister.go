@@ -14,17 +14,20 @@ import (
 // closeTimeout limits how long [Registration.Close] waits.
 const closeTimeout = 10 * time.Second
 
-// Close stops the heartbeats and deregisters the instance. It waits until ctx ends, for at most 10 s.
+// Close stops the heartbeats and deregisters the instance. It blocks until the deregistration
+// completes, ctx is done, or 10 seconds have passed.
 //
-// After an error, the client keeps trying until it is closed, and Close may be called again. After a
-// success, or after [Registration.Drain], it does nothing. Close also works after [Client.Close].
+// If Close returns an error, the client keeps retrying in the background until it is closed, and
+// Close may be called again. After a successful Close or [Registration.Drain], Close is a no-op. It
+// may be called even after [Client.Close].
 //
-// If a newer process has registered the instance, Close leaves it registered and returns nil.
+// If a newer process has taken over the instance, Close leaves the instance registered and returns
+// nil.
 func (r *Registration) Close(ctx context.Context) error { return r.close(ctx, nil) }
 
-// CloseAfterExit is like [Registration.Close], for a supervisor whose process has ended without
-// being told to stop. The history records how it has ended. If the exit is invalid, CloseAfterExit
-// returns a [registry.InvalidError] and does nothing.
+// CloseAfterExit is like [Registration.Close], but also records in the history how the process
+// exited. It is intended for supervisors whose child process exited without being asked to stop. If
+// exit is invalid, CloseAfterExit does nothing and returns a [registry.InvalidError].
 func (r *Registration) CloseAfterExit(ctx context.Context, exit registry.Exit) error {
 	if err := exit.Validate(); err != nil {
 		return err

@@ -11,18 +11,22 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Discover returns the healthy instances of a service that are not in maintenance, ordered by id.
-// It ignores the split of a policy; package lb follows it.
+// Discover returns the healthy instances of a service, sorted by ID. Instances in maintenance are
+// excluded. Discover ignores the traffic split in the service's policy; use package lb to honor it.
 //
-// The first call starts to watch the service, and waits for its instances. Later calls are served
-// from the cache; see [Config.Linger]. The result includes the client's own writes. If no node
-// responds, Discover returns what the cache holds; [Client.Age] tells how old that is. But if
-// the cache lacks such a write, Discover waits until all nodes have failed.
+// The first call for a service starts a watch and waits for the instances to arrive. Later calls
+// are served from the cache; see [Config.Linger]. The result reflects the client's own writes. If
+// no node responds, Discover returns the cached instances, whose age is available from
+// [Client.Age]. However, if the cache is missing one of the client's own writes, Discover falls
+// back to it only after all nodes have failed.
 //
-// If the service has no instances, the error is [registry.ErrServiceNotFound]; if none is healthy,
-// [registry.ErrNoHealthyInstances]. If the deadline or [Config.Timeout] passes first, the error
-// matches [context.DeadlineExceeded], and names the last failure of a node. The caller may change
-// the slice, but not the maps and slices of the instances, which are shared.
+// Discover returns [registry.ErrServiceNotFound] if the service has no instances, and
+// [registry.ErrNoHealthyInstances] if none of them is healthy. If the context deadline or
+// [Config.Timeout] expires first, the error matches [context.DeadlineExceeded] and includes the
+// most recent node failure.
+//
+// The caller may modify the returned slice, but not the maps and slices within the instances, which
+// are shared.
 func (c *Client) Discover(ctx context.Context, service string) ([]registry.Instance, error) {
 	service = registry.FoldName(service)
 	if err := c.checkRead(service); err != nil {
@@ -78,7 +82,7 @@ func (c *Client) awaitData(ctx context.Context, service string) (*serviceData, e
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w: %w", fault.ErrTimeout, err)
 	}
-	return nil, fmt.Errorf("no node has sent the instances of %q: %w", service, err)
+	return nil, fmt.Errorf("no node returned the instances of %q: %w", service, err)
 }
 
 // askNode reads instances from a node. Later reads from the cache are not older.
@@ -94,8 +98,9 @@ func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query)
 	return valuesOf(response.Body.Instances), nil
 }
 
-// Age returns the time since the cached data of a service was last verified. While nodes respond,
-// it is a few seconds. It returns false if the service is not in the cache.
+// Age returns the time since the cached data for a service was last confirmed to be current. This
+// is normally a few seconds, as long as nodes are responding. The second result is false if the
+// service is not cached.
 func (c *Client) Age(service string) (time.Duration, bool) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -105,32 +110,34 @@ func (c *Client) Age(service string) (time.Duration, bool) {
 	return 0, false
 }
 
-// ReadOption selects instances or the consistency of [Client.DiscoverWith].
+// ReadOption filters the instances returned by [Client.DiscoverWith] or sets the consistency of the
+// read.
 type ReadOption func(*readOptions)
 
 type readOptions apiclient.Query
 
-// Linearizable requires a result that includes all writes which were acknowledged before the call,
-// by any client. The node has to ask the leader, which needs a majority.
+// Linearizable requests a result that reflects every write, from any client, that was acknowledged
+// before the call. The node must contact the leader, so the read requires a quorum.
 func Linearizable() ReadOption { return func(q *readOptions) { q.Linearizable = true } }
 
-// MaxStale requires a node whose state was confirmed by the leader within this time.
+// MaxStale limits how stale the result may be. The read must be served by a node whose state was
+// confirmed by the leader within the given duration.
 func MaxStale(age time.Duration) ReadOption { return func(q *readOptions) { q.MaxStale = age } }
 
-// Tag selects instances with a tag. If used several times, all tags must match.
+// Tag selects instances that have the given tag. If it is used more than once, an instance must
+// have all of the tags.
 func Tag(tag string) ReadOption { return func(q *readOptions) { q.Tags = append(q.Tags, tag) } }
 
-// Filter selects instances that match an expression over their fields.
-// [registry.Filter] describes the syntax.
+// Filter selects instances that match a filter expression. See [registry.Filter] for the syntax.
 func Filter(expression string) ReadOption { return func(q *readOptions) { q.Filter = expression } }
 
-// Any selects instances of every status, including those in maintenance.
-// The result may be empty without an error.
+// Any selects instances regardless of their status, including those in maintenance. With this
+// option, an empty result is not an error.
 func Any() ReadOption { return func(q *readOptions) { q.Status = registry.StatusAny } }
 
-// DiscoverWith returns the instances that the options select, by default those of
-// [Client.Discover]. It always asks a node. The result is never older than what the client has
-// already seen.
+// DiscoverWith returns the instances selected by the options. Without options, it selects the same
+// instances as [Client.Discover]. It bypasses the cache and always queries a node. The result is
+// never older than data that the client has already seen.
 func (c *Client) DiscoverWith(ctx context.Context, service string, options ...ReadOption) ([]registry.Instance, error) {
 	service = registry.FoldName(service)
 	if err := c.checkRead(service); err != nil {

@@ -1,11 +1,12 @@
-// Package client is the Go SDK of Muster. It registers instances, and discovers and watches
-// services.
+// Package client is the Go SDK for Muster. It registers instances, discovers services, and watches
+// them for changes.
 //
-// A [Client] works with any node of a cluster and continues with another one if a node fails. One
-// stream carries all services that an application uses into a cache in memory and, if configured,
-// in a file. While no node responds, [Client.Discover] returns what the cache holds: only a
-// response from the registry replaces it, never an error.
+// A [Client] can connect to any node in a cluster and fails over to another node when necessary. It
+// watches all the services that an application uses over a single stream and caches them in memory
+// and, optionally, on disk. When no node is reachable, [Client.Discover] returns the cached
+// instances. Cached data is only ever replaced by a response from the registry; errors never
+// invalidate it.
 //
-// The package does not choose instances or call them. Packages lb and client/mesh do that, with a
-// Client as their source.
+// This package does not balance load or send requests to instances. For that, use packages lb and
+// client/mesh with a Client as their source.
 package client

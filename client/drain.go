@@ -20,37 +20,38 @@ const (
 	drainPause   = 100 * time.Millisecond
 )
 
-// DrainError is returned by [Registration.Drain] if the instance is deregistered, but some clients
-// may still use it.
+// DrainError is returned by [Registration.Drain] when the instance was deregistered but some
+// clients may still be using it.
 type DrainError struct {
 	// Index is the index at which the deregistration was committed. It is 0 if another client
-	// deregistered or took over the instance.
+	// deregistered the instance or took it over.
 	Index uint64
 
-	Confirmed   int      // number of watches that have acknowledged the deregistration
-	Unconfirmed []string // names of the other watches, and "node:NAME" for nodes that did not respond
-	Err         error    // why the result is unknown; nil if the time was over
+	Confirmed   int      // number of watches that acknowledged the deregistration
+	Unconfirmed []string // watches that did not acknowledge it, plus "node:NAME" for each unresponsive node
+	Err         error    // why the result is unknown; nil if the drain timed out
 }
 
 func (e *DrainError) Error() string {
 	if e.Err != nil {
-		return "deregistered, but it is unknown which clients have noticed: " + e.Err.Error()
+		return "instance deregistered, but could not confirm that clients have seen the change: " + e.Err.Error()
 	}
-	return fmt.Sprintf("deregistered, but %s did not acknowledge it (%d others did)",
+	return fmt.Sprintf("instance deregistered, but %s did not acknowledge the change (%d acknowledged)",
 		strings.Join(e.Unconfirmed, ", "), e.Confirmed)
 }
 
-// Unwrap returns Err.
+// Unwrap returns e.Err.
 func (e *DrainError) Unwrap() error { return e.Err }
 
-// Drain stops the heartbeats, deregisters the instance, and waits until all acknowledging watches
-// of the service have seen that. After that, no client of this package chooses the instance. Calls
-// that were sent before may still be running, so shut the server down gracefully after Drain.
+// Drain stops the heartbeats, deregisters the instance, and waits until every acknowledging watch
+// on the service has seen the deregistration. From then on, no client that uses this package picks
+// the instance. Earlier calls may still be in flight, so shut the server down gracefully after
+// Drain returns.
 //
-// Drain waits until ctx ends, for at most a minute. If a node fails, it continues with another one.
-// A [*DrainError] means that the instance is deregistered, but not all watches have acknowledged
-// it. After any other error, the instance may still be registered, and Drain or Close may be called
-// again.
+// Drain gives up when ctx is done or after one minute. If a node fails, Drain fails over to
+// another. A [*DrainError] means that the instance was deregistered but not every watch
+// acknowledged it. After any other error, the instance may still be registered, and Drain or Close
+// may be called again.
 func (r *Registration) Drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, api.MaxDrain)
 	defer cancel()
@@ -111,7 +112,7 @@ func (o *owner) drainOnce(ctx context.Context, wait time.Duration) (*DrainError,
 	case err != nil:
 		return nil, err
 	case response.DrainResult == nil:
-		return &DrainError{Index: response.Index, Err: errors.New("the node did not report any watches")}, nil
+		return &DrainError{Index: response.Index, Err: errors.New("node returned no drain result")}, nil
 	default:
 		return &DrainError{Index: response.Index, Confirmed: response.Confirmed, Unconfirmed: response.Unconfirmed}, nil
 	}

@@ -11,8 +11,39 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/clienttest"
 	"github.com/musterhq/muster/registry"
 )
+
+// This example registers an instance and then discovers it. It runs against an in-memory registry;
+// a real application would list its cluster's nodes in Addrs.
+func Example() {
+	server := clienttest.NewServer()
+	defer server.Close()
+
+	c, err := client.New(client.Config{Addrs: []string{server.URL}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer func() { _ = c.Close() }()
+
+	// The client sends heartbeats until the registration is closed.
+	ctx := context.Background()
+	r, err := c.Register(ctx, registry.Instance{Service: "payments", Address: "10.0.0.7", Port: 8080})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer func() { _ = r.Close(ctx) }()
+
+	instances, err := c.Discover(ctx, "payments")
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, i := range instances {
+		fmt.Println(i.Address, i.Port)
+	}
+	// Output: 10.0.0.7 8080
+}
 
 func ExampleClient_Discover() {
 	c, err := client.New(client.Config{Addrs: []string{"http://127.0.0.1:7300", "http://127.0.0.1:7310"}})
@@ -42,7 +73,7 @@ func ExampleClient_Watch() {
 	defer func() { _ = c.Close() }()
 	for snapshot, err := range c.Watch(context.Background(), "payments") {
 		if err != nil {
-			log.Print(err) // what was seen is still valid
+			log.Print(err) // The watch continues, and the last snapshot remains usable.
 			continue
 		}
 		fmt.Println(len(snapshot.Instances), "instances")
@@ -52,7 +83,7 @@ func ExampleClient_Watch() {
 func ExampleNew_invalid() {
 	_, err := client.New(client.Config{Addrs: []string{"ftp://n1"}})
 	fmt.Println(err)
-	// Output: config: Addrs[0]: "ftp://n1" is not a node address such as http://127.0.0.1:7300
+	// Output: config: Addrs[0]: invalid node address "ftp://n1": must be a URL such as http://127.0.0.1:7300
 }
 
 func ExampleClient_Register() {
@@ -62,7 +93,7 @@ func ExampleClient_Register() {
 	}
 	defer func() { _ = c.Close() }()
 
-	// The application starts whether or not the registry is there.
+	// With InBackground, the application starts even if the registry is down.
 	ctx := context.Background()
 	r, err := c.Register(ctx, registry.Instance{Service: "payments", Address: "10.0.0.7", Port: 8080},
 		client.WithTTL(15*time.Second), client.WithDeregisterAfter(10*time.Minute), client.InBackground())
@@ -76,7 +107,9 @@ func ExampleClient_Register() {
 	}()
 }
 
-// The server accepts calls while it is held, because they decide its verdict. Only its readiness probe waits.
+// This example ties a readiness probe to AwaitReady. The server must accept traffic while the
+// instance is held, because that traffic determines the rollout's verdict. Only the readiness probe
+// waits.
 func ExampleRegistration_AwaitReady() {
 	c, err := client.New(client.Config{})
 	if err != nil {
@@ -117,13 +150,13 @@ func ExampleRegistration_AwaitReady() {
 }
 
 func ExampleRegistration_Drain() {
-	var r *client.Registration // of Client.Register
+	var r *client.Registration // returned by Client.Register
 
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
 	err := r.Drain(ctx)
 	if drainErr, ok := errors.AsType[*client.DrainError](err); ok {
-		log.Print("deregistered, but these may still send calls: ", drainErr.Unconfirmed)
+		log.Print("deregistered, but these clients may still send traffic: ", drainErr.Unconfirmed)
 	}
-	// Now the server may shut down: no client chooses the instance any more.
+	// No client picks the instance anymore, so the server can now shut down gracefully.
 }

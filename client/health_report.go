@@ -10,13 +10,13 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Report reports the health of the instance. With [registry.Unhealthy], the instance is no longer
-// discovered, but stays registered. Report waits until the registry has the report, or until ctx
-// ends; see [Config.Timeout].
+// Report sets the self-reported health of the instance. An instance that reports
+// [registry.Unhealthy] stays registered but is excluded from discovery. Report blocks until the
+// registry accepts the report or ctx is done; see also [Config.Timeout].
 //
-// If the instance has to be registered again, the client resends the last report. It also does so if
-// Report returns an error, unless the report is invalid, or the registration or the client is closed.
-// The report ends when another process takes the instance over.
+// The client resends the latest report whenever it has to re-register the instance. It also keeps
+// retrying after Report returns an error, unless the report is invalid or the registration or the
+// client has been closed. The report stops applying when another process takes over the instance.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
 	g, name := r.owner.group, r.owner.name
 	ctx, end := g.tracer.start(ctx, "muster.Report", name.Service, name.ID)
@@ -30,7 +30,7 @@ func (r *Registration) Report(ctx context.Context, status registry.Status, outpu
 		err = r.whileOpen(ctx, func(o *owner) error { return o.report(ctx, &report) })
 	}
 	if err != nil {
-		return fmt.Errorf("report %s %s: %w", name.Service, name.ID, err)
+		return fmt.Errorf("report health of %s %s: %w", name.Service, name.ID, err)
 	}
 	return nil
 }
@@ -76,7 +76,7 @@ func (o *owner) writeReport(ctx context.Context) error {
 		return ErrForgotten // It is no refusal: the next try registers the instance first.
 	case isRefused(err):
 		o.keys.report = ""
-		o.group.logger.Warn("health report refused", "service", o.name.Service, "id", o.name.ID, "error", err)
+		o.group.logger.Warn("registry rejected health report", "service", o.name.Service, "id", o.name.ID, "error", err)
 	}
 	return err
 }

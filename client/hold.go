@@ -9,30 +9,31 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// HoldError says that an instance is not ready because its version is the canary or rejected.
-// See [Registration.AwaitReady].
+// HoldError indicates that a rollout is holding back the readiness of an instance, because its
+// version is either the canary or has been rejected. See [Registration.AwaitReady].
 type HoldError struct {
 	Service string
 	Version string
 	State   registry.RolloutState // [registry.RolloutRunning] or [registry.RolloutRolledBack]
 
-	// Pending reports whether the instance can still become ready without an operator, so that a supervisor
-	// should keep waiting. That is so for a healthy instance of the canary, and for one of a rejected version
-	// while the baseline has none.
+	// Pending reports whether the instance can still become ready without operator intervention, in
+	// which case a supervisor should keep waiting. It is true for a healthy canary instance, and
+	// for a healthy instance of a rejected version while the baseline has no healthy instances.
 	Pending bool
 
-	// Elapsed is how much of the rollout's Duration has passed. Both are 0 unless the instance is
-	// a healthy one of the canary.
+	// Elapsed is how much of the rollout has been completed, and Duration is its total length. Both
+	// are 0 unless the instance is a healthy canary instance.
 	Elapsed, Duration time.Duration
 
 	detail string
 }
 
-// Error describes the hold. It leaves out the progress, so the text changes only when the situation does.
+// Error describes the hold. The message omits the rollout's progress, so it changes only when the
+// reason for the hold does.
 func (e *HoldError) Error() string {
-	text := fmt.Sprintf("%s %s is the canary, and waits for its verdict", e.Service, e.Version)
+	text := fmt.Sprintf("%s %s is the canary and is awaiting the rollout verdict", e.Service, e.Version)
 	if e.State == registry.RolloutRolledBack {
-		text = fmt.Sprintf("%s %s is rejected", e.Service, e.Version)
+		text = fmt.Sprintf("%s %s was rejected", e.Service, e.Version)
 	}
 	if e.detail == "" {
 		return text
@@ -91,10 +92,10 @@ func (h *hold) readFailed(err error) {
 		return
 	}
 	reason := *h.reason // The application may still use the previous one.
-	reason.detail = "the registry does not respond, so the hold continues"
+	reason.detail = "the registry is not responding, so readiness remains on hold"
 	if apiclient.IsCredentialError(err) {
 		reason.Pending = false
-		reason.detail = "the rollout can't be read: " + err.Error()
+		reason.detail = "failed to read the rollout: " + err.Error()
 	}
 	h.reason = &reason
 }
@@ -112,7 +113,8 @@ func newHoldError(r *api.Rollout, problem error) *HoldError {
 		e.detail = r.Warning
 	case r.BaselineHealthy == 0 && problem == nil:
 		e.Pending = true
-		e.detail += "; no accepted version is healthy, so the hold ends within " + registry.RolloutGracePeriod.String()
+		e.detail += "; no accepted version is healthy, so this instance will become ready within " +
+			registry.RolloutGracePeriod.String()
 	}
 	return e
 }

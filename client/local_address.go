@@ -12,15 +12,16 @@ import (
 // cachedNodesWait limits the wait for the addresses of the nodes, if the cache has older ones.
 const cachedNodesWait = 3 * time.Second
 
-// LocalAddress returns the IP address under which an application on this machine should register:
-// the one from which the machine reaches the nodes of the registry. Behind NAT, for example in a
-// container with published ports, configure the address instead. If the address can change, see
-// [Client.AwaitAddressChange].
+// LocalAddress returns the IP address that an application on this machine should register, which is
+// the source address that the machine uses to reach the registry nodes. Behind NAT, for example in
+// a container with published ports, configure the address explicitly instead. If the address can
+// change, see [Client.AwaitAddressChange].
 //
-// If [Config.Addrs] has only loopback addresses, LocalAddress asks a node for the addresses that
-// the nodes advertise. So it returns a loopback address only if the whole cluster uses loopback
-// addresses. If that request fails or takes 3 s, it uses the last answer, which [Config.CacheFile]
-// keeps. Without such an answer, it waits longer, and returns the error of the request.
+// If [Config.Addrs] contains only loopback addresses, LocalAddress asks a node for the advertised
+// addresses of all nodes and uses those. It therefore returns a loopback address only if the whole
+// cluster runs on loopback. If the request fails or takes more than 3 seconds, LocalAddress falls
+// back to the previous response, which is persisted in [Config.CacheFile]. If there is no previous
+// response, it waits longer and returns an error if the request fails.
 func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	return apiclient.LocalAddress(ctx, c.config.Addrs, c.advertisedAddresses)
 }

@@ -121,7 +121,7 @@ func TestCallsContinueIfHeartbeatsAreLost(t *testing.T) {
 			_ = eventuallyFails(t, func() error {
 				_, err := c.Discover(t.Context(), "payments")
 				return err
-			}, "lease has expired")
+			}, "lease expired")
 			for range 50 {
 				if err := call(); err != nil {
 					t.Fatalf("after the leases have expired: %v", err)
@@ -132,7 +132,7 @@ func TestCallsContinueIfHeartbeatsAreLost(t *testing.T) {
 			cluster.remove("payments", "0")
 			kill(servers[1])
 			_ = eventuallyFails(t, call, "no healthy instances")
-			if n := strings.Count(log.String(), "most leases of a service have expired"); n != 1 {
+			if n := strings.Count(log.String(), "most leases expired"); n != 1 {
 				t.Errorf("logged %d times, want once:\n%s", n, &log)
 			}
 		})
@@ -154,7 +154,7 @@ func TestErrorOfACallCarriesTheErrorOfTheCache(t *testing.T) {
 				fail(c)
 				kill(server)
 				err := eventuallyFails(t, call, "token")
-				if !strings.Contains(err.Error(), "s old and may be outdated") ||
+				if !strings.Contains(err.Error(), "s old and may be stale") ||
 					(name != "gRPC" && !errors.Is(err, want)) {
 					t.Errorf("got %v, want %v and the age", err, want)
 				}

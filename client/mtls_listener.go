@@ -16,23 +16,24 @@ import (
 // rulesRetryDelay is the delay before a listener asks again for room on a stream that was full.
 const rulesRetryDelay = 10 * time.Second
 
-// Listener returns a listener that accepts mutual TLS as [Config.Identity], and follows the access
-// rules of that service. Serve HTTP, gRPC or another protocol on it, without TLS. Closing it
-// closes l. Without an identity, Listener returns l.
+// Listener wraps l in a listener that terminates mTLS as [Config.Identity] and applies the access
+// rules of that service. Serve HTTP, gRPC or any other protocol on it without adding TLS. Closing
+// the returned listener closes l. If the client has no identity, Listener returns l unchanged.
 //
-// It also accepts plain connections, unless the rules are enforced or [Config.RefusePlain] is set.
-// The first byte of the caller tells the two apart. So a server that speaks first, or that has TLS of
-// its own, gets no plain callers.
+// The listener also accepts plaintext connections, unless the rules are enforced or
+// [Config.RefusePlain] is set. It distinguishes the two by the first byte that the caller sends, so
+// plaintext callers cannot reach a server that speaks first or that uses its own TLS.
 //
-// The listener accepts nothing while it lacks its certificate or its rules. If the rules change, it
-// closes the connections that they refuse. After [Client.Close], it keeps its last rules.
+// The listener accepts no connections until it has both its certificate and the access rules. When
+// the rules change, it closes any connections that are no longer allowed. After [Client.Close], it
+// keeps applying the last known rules.
 //
-// From this call on, the instances of the service that the client registers have
-// [registry.Instance.Identity], also earlier ones. They are registered only when the listener
-// works, and get no heartbeats while its certificate is expired.
+// Once Listener has been called, the client sets [registry.Instance.Identity] on every instance of
+// the service that it registers, including those registered earlier. It registers these instances
+// only when the listener is ready, and suspends their heartbeats while the certificate is expired.
 //
-// The connections are not of the type [net.TCPConn], and the local address of one with TLS is not a
-// [net.TCPAddr]; see [CallerAt].
+// Accepted connections are not of type [net.TCPConn], and the local address of a TLS connection is
+// not a [net.TCPAddr]; see [CallerAt].
 func (c *Client) Listener(l net.Listener) net.Listener {
 	id := c.identity
 	if id == nil {
@@ -55,14 +56,15 @@ func (c *Client) Listener(l net.Listener) net.Listener {
 	return c.registrations.listener.Load().Listen(l)
 }
 
-// CallerOf returns the service that has sent a request to a [Client.Listener], as its certificate
-// proves. It returns "" for a caller without an identity, and for a health check.
+// CallerOf returns the name of the service that sent r to a [Client.Listener], as authenticated by
+// its certificate. It returns "" for callers without an identity and for health checks.
 func CallerOf(r *http.Request) string {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	return CallerAt(local)
 }
 
-// CallerAt is like [CallerOf] for other protocols. It takes the result of [net.Conn.LocalAddr].
+// CallerAt is like [CallerOf], but for protocols other than HTTP. Pass it the result of
+// [net.Conn.LocalAddr] for the accepted connection.
 func CallerAt(local net.Addr) string { return mtls.CallerAt(local) }
 
 // followRules passes the access rules to the listeners until ctx ends.
@@ -74,7 +76,7 @@ func (c *Client) followRules(ctx context.Context, server *mtls.Server) {
 			case err == nil:
 				server.SetRules(snapshot.Policy.AccessRules())
 			case errors.Is(err, ErrForbidden), errors.Is(err, ErrTooLarge), errors.Is(err, ErrTooMany):
-				c.config.Logger.ErrorContext(ctx, "the listener can't follow the access rules of its service",
+				c.config.Logger.ErrorContext(ctx, "failed to watch access rules for listener",
 					"service", c.config.Identity, "error", err)
 			}
 		}

@@ -8,12 +8,12 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// CacheError returns why the cached instances of a service may be outdated, and how old they are.
-// It returns nil while the client follows the registry. Packages lb, mesh and grpcresolver add it
-// to the errors of their calls.
+// CacheError returns an error that describes why the cached instances of a service may be stale and
+// how old they are. It returns nil while the cache is in sync with the registry. Packages lb, mesh
+// and grpcresolver add this error to the errors of failed calls.
 //
-// The error matches [ErrForbidden] or [ErrTooLarge] if only this service is affected. Otherwise it
-// matches [ErrLost], and also [ErrUnauthorized] if the token is the reason.
+// If only this service is affected, the error matches [ErrForbidden] or [ErrTooLarge]. Otherwise it
+// matches [ErrLost], and also [ErrUnauthorized] if the token was rejected.
 func (c *Client) CacheError(service string) error {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -26,7 +26,7 @@ func (c *Client) CacheError(service string) error {
 	case c.cache.outdated != nil:
 		return &outdatedError{service, time.Since(s.verifiedAt), c.cache.outdated}
 	case s.state == joining || s.state == overdue:
-		return &outdatedError{service, time.Since(s.verifiedAt), errors.New("no node has sent newer ones yet")}
+		return &outdatedError{service, time.Since(s.verifiedAt), errors.New("waiting for a registry update")}
 	default:
 		return nil
 	}
@@ -39,7 +39,7 @@ type outdatedError struct {
 }
 
 func (e *outdatedError) Error() string {
-	return fmt.Sprintf("the cached instances of %q are %s old and may be outdated: %v",
+	return fmt.Sprintf("cached instances of %q are %s old and may be stale: %v",
 		e.service, e.age.Round(time.Second), e.reason)
 }
 
@@ -85,18 +85,32 @@ func (c *cache) markOutdated(reason error) {
 	}
 }
 
-// update calls change under the lock, and then logs if the cache has become outdated or
-// current. A logger that blocks must not block readers.
+// update calls change while holding the lock, and then logs whether the cache went stale or caught
+// up. It logs after unlocking, so that a slow logger cannot block readers.
 func (c *cache) update(change func()) {
 	c.mu.Lock()
 	before := c.outdated
 	change()
 	reason := c.outdated
+	wentStale := reason != nil && before == nil
+	servesStaleData := wentStale && c.hasData()
 	c.mu.Unlock()
 	switch {
-	case reason != nil && before == nil:
-		c.logger.Warn("the cache may be outdated", "error", reason)
+	case servesStaleData:
+		c.logger.Warn("cached instances may be stale", "error", reason)
+	case wentStale: // Nothing is cached yet, as on a first start.
+		c.logger.Warn("failed to load instances from the registry", "error", reason)
 	case reason == nil && before != nil:
-		c.logger.Info("the cache is current again")
+		c.logger.Info("cache is in sync with the registry")
 	}
+}
+
+// hasData reports whether any service has cached data. The caller must hold c.mu.
+func (c *cache) hasData() bool {
+	for _, s := range c.services {
+		if s.data != nil {
+			return true
+		}
+	}
+	return false
 }

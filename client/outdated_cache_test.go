@@ -2,8 +2,10 @@ package client
 
 import (
 	"errors"
+	"log/slog"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -132,5 +134,14 @@ func TestCacheIsUsedUntilInstancesHaveRegisteredInAnEmptyRegistry(t *testing.T) 
 				}
 			})
 		})
+	}
+}
+
+func TestEmptyCacheIsNotLoggedAsStale(t *testing.T) {
+	var log strings.Builder
+	c := newCache(time.Minute, slog.New(slog.NewTextHandler(&log, nil)))
+	c.setUnavailable(errors.New("down"))
+	if got := log.String(); !strings.Contains(got, "level=WARN") || strings.Contains(got, "stale") {
+		t.Errorf("got the log %q, want a warning that does not mention stale data", got)
 	}
 }

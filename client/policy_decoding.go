@@ -31,8 +31,8 @@ func (d policyDecoder) decode(service string, encoded json.RawMessage) receivedP
 	decoder.DisallowUnknownFields() // It still decodes the other fields.
 	if err := decoder.Decode(&policy.decoded); err != nil && !d.logged[err.Error()] {
 		d.logged[err.Error()] = true
-		d.logger.Warn("a part of a policy is ignored; upgrade this caller to follow it",
-			"service", service, "error", err)
+		d.logger.Warn("ignoring unsupported policy settings",
+			"service", service, "error", err, "hint", "upgrade this caller to apply the full policy")
 	}
 	return policy
 }

@@ -20,34 +20,38 @@ const (
 )
 
 var (
-	errNotRegistered    = errors.New("the instance is not registered yet")
-	errNoCheckResult    = errors.New("a health check has no result yet")
-	errSkippedByCallers = errors.New("the access rules are enforced, so callers skip an instance without mutual TLS")
+	errNotRegistered    = errors.New("instance is not registered yet")
+	errNoCheckResult    = errors.New("waiting for the first result of a health check")
+	errSkippedByCallers = errors.New("access rules are enforced, so callers skip instances without mTLS")
 )
 
-// AwaitReady waits until the start of the instance is complete, so that a rolling update may replace the
-// next one. Call it once, while the server already accepts requests, and report readiness to systemd or
-// Kubernetes when it returns nil. That happens when the instance is registered, healthy, usable under the
-// access rules of its service, and not held.
+// AwaitReady blocks until the instance is ready, so that a rolling update can move on to the next
+// instance. An instance is ready when it is registered, healthy, reachable under the access rules
+// of its service, and not held by a rollout. Call AwaitReady once, after the server has started
+// accepting requests, and signal readiness to systemd or Kubernetes when it returns nil.
 //
-// With automatic rollouts, an instance is held while its version is the canary or rejected. It stays
-// registered and gets its share of the calls. So a deploy tool that waits for readiness stops at the first
-// instance of a bad version. These instances are not held:
+// With automatic rollouts, an instance is held while its version is the canary or has been
+// rejected. A held instance stays registered and receives its share of the traffic, but is not
+// ready. A deployment tool that waits for readiness therefore stops at the first instance of a bad
+// version. An instance is not held in the following cases:
 //
-//   - One that starts in maintenance.
-//   - One of a rejected version, after [registry.RolloutGracePeriod] without a healthy baseline instance.
-//     Otherwise a fleet that has only this version could not boot.
-//   - One that has been ready before. Later calls of AwaitReady return at once.
+//   - It starts in maintenance.
+//   - Its version was rejected, but the baseline has had no healthy instances for
+//     [registry.RolloutGracePeriod]. Without this exception, a fleet that runs only the rejected
+//     version could never start.
+//   - It has been ready before. Later calls to AwaitReady return immediately.
 //
-// If the registry is down for 5 s, AwaitReady also returns nil, because callers may still know the instance
-// from their caches. But an outage never ends a hold, or the wait of a registered instance whose rollout could
-// not be read yet. Wrong credentials are no outage.
+// AwaitReady also returns nil if the registry has been down for 5 seconds, because callers may
+// still have the instance in their caches. However, an outage never releases a hold, and never ends
+// the wait for a registered instance whose rollout has not been read yet. Rejected credentials do
+// not count as an outage.
 //
-// Unless onWait is nil, it is called after each poll, at least every 4 s, with the reason why the instance is not
-// ready, which is a [*HoldError] during a hold. It runs in the goroutine of the caller.
+// If onWait is not nil, it is called after each poll, at least every 4 seconds, with the reason why
+// the instance is not ready. During a hold, the reason is a [*HoldError]. onWait runs in the
+// calling goroutine.
 //
-// AwaitReady does not give up on a rejected version, because an operator can still promote it. It returns an error
-// only if ctx ends, or if the registration or the client is closed.
+// AwaitReady keeps waiting even if the version is rejected, because an operator can still promote
+// it. It returns an error only if ctx is done or if the registration or the client is closed.
 func (r *Registration) AwaitReady(ctx context.Context, onWait func(reason error)) error {
 	ctx, release := r.owner.group.untilClosed(ctx)
 	defer release()
@@ -108,7 +112,7 @@ func (w *readinessWait) check(ctx context.Context) error {
 		return err
 	default:
 		// The instance has left discovery between the reads, or its version was retried during its maintenance.
-		return fmt.Errorf("the rollout of version %s has not started yet", own.Version())
+		return fmt.Errorf("rollout of version %s has not started yet", own.Version())
 	}
 }
 

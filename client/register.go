@@ -14,15 +14,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// DefaultTTL is the TTL of the lease if neither the instance nor [WithTTL] sets it.
+// DefaultTTL is the lease TTL used when neither the instance nor [WithTTL] specifies one.
 const DefaultTTL = 15 * time.Second
 
-// DefaultDeregisterAfter is how long an instance stays registered after its lease has expired, if
-// neither the instance nor [WithDeregisterAfter] sets that. An instance that has crashed on Friday
-// is still listed on Monday.
+// DefaultDeregisterAfter is how long an instance stays registered after its lease expires, unless
+// the instance or [WithDeregisterAfter] specifies otherwise. It is long enough that an instance
+// that crashes on Friday is still listed on Monday.
 const DefaultDeregisterAfter = 72 * time.Hour
 
-// RegisterOption is an option of [Client.Register].
+// RegisterOption configures a call to [Client.Register].
 type RegisterOption func(*registerOptions)
 
 type registerOptions struct {
@@ -31,26 +31,29 @@ type registerOptions struct {
 	standby    bool
 }
 
-// WithTTL sets the TTL of the lease. Without a heartbeat for this time, the instance becomes
-// unhealthy. The client sends three heartbeats per TTL.
+// WithTTL sets the TTL of the lease. The instance becomes unhealthy if the registry receives no
+// heartbeat for this long. The client sends three heartbeats per TTL.
 func WithTTL(ttl time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.TTL = registry.Duration(ttl) }
 }
 
-// WithDeregisterAfter makes the registry deregister the instance this long after its lease has
-// expired, for example after a crash. 0 means [DefaultDeregisterAfter], and the maximum is a year.
+// WithDeregisterAfter sets how long the registry waits after the lease expires, for example because
+// of a crash, before it deregisters the instance. Zero means [DefaultDeregisterAfter]. The maximum
+// is one year.
 func WithDeregisterAfter(d time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.DeregisterAfter = registry.Duration(d) }
 }
 
 // InBackground makes [Client.Register] return immediately. The client registers the instance as
-// soon as a node responds. If the registry refuses the instance, [Registration.Status] tells why.
+// soon as a node responds. If the registry rejects the instance, [Registration.Status] reports the
+// reason.
 func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
 }
 
-// AsStandby is like [InBackground], but does not take the instance over. If another client has
-// registered it, the state is [Superseded] until that client is gone.
+// AsStandby is like [InBackground], but never takes the instance over from another client. If
+// another client has already registered the instance, the registration stays in the [Superseded]
+// state until that client is gone.
 func AsStandby() RegisterOption {
 	return func(o *registerOptions) {
 		o.background = true
@@ -59,20 +62,21 @@ func AsStandby() RegisterOption {
 }
 
 // Register registers an instance and keeps it registered until [Registration.Close] or
-// [Registration.Drain]. The client sends heartbeats, and registers the instance again if the
-// registry has lost it or holds another document.
+// [Registration.Drain] is called. The client sends heartbeats, and re-registers the instance if the
+// registry loses it or its definition is overwritten.
 //
-// Register returns when the registration is acknowledged. While no node accepts it, Register
-// retries until ctx ends. If it returns an error, the client rolls back what may have been applied.
-// An application that must start without the registry uses [InBackground].
+// Register blocks until the registration is acknowledged, retrying until ctx is done. If it returns
+// an error, the client rolls back any write that may have been applied. An application that must be
+// able to start while the registry is down should use [InBackground].
 //
-// Another call with the same service and id replaces the document and returns the same
-// [Registration]. If that fails, the previous document stays.
+// Calling Register again with the same service and ID updates the instance and returns the same
+// [Registration]. If the update fails, the previous definition stays in effect.
 //
-// If another client registers the same service and id later, it takes the instance over, and the
-// state becomes [Superseded]. Register then returns [registry.ErrSuperseded] for this instance.
-// When the other client has deregistered it, or its lease has been expired for a whole TTL, this one
-// registers it again. The client sets [registry.Instance.RegistrationID] for this purpose.
+// If another client later registers the same service and ID, that client takes over the instance.
+// The state becomes [Superseded], and further calls to Register for the instance return
+// [registry.ErrSuperseded]. This client re-registers the instance once the other client deregisters
+// it, or once the other client's lease has been expired for a full TTL. The client sets
+// [registry.Instance.RegistrationID] so that the registry can tell the two apart.
 func (c *Client) Register(
 	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
 ) (_ *Registration, err error) {

@@ -123,7 +123,7 @@ func (r *Registration) whileOpen(ctx context.Context, run func(*owner) error) er
 }
 
 // errRegistrationClosed is a refusal like those of the registry, so [retry] stops at it.
-var errRegistrationClosed = fmt.Errorf("%w: its registration was closed", registry.ErrInstanceNotFound)
+var errRegistrationClosed = fmt.Errorf("%w: registration is closed", registry.ErrInstanceNotFound)
 
 // closeWith closes the registration, and runs a call in the goroutine of the owner. It does nothing
 // if the application has registered the instance again since an earlier Close or Drain.
@@ -169,7 +169,7 @@ func (call *ownerCall) wait(ctx context.Context) error {
 	if hasBegun {
 		return <-call.result // It says what is wrong with the cluster.
 	}
-	return fmt.Errorf("wait for earlier writes of the instance: %w", context.Cause(ctx))
+	return fmt.Errorf("wait for pending writes to the instance: %w", context.Cause(ctx))
 }
 
 // runNextCall runs the oldest call, if there is one.

@@ -17,39 +17,44 @@ import (
 // State is the state of a [Registration].
 type State string
 
-// The states. Deregistered and Abandoned are final, and so is Superseded after Close or Drain.
+// These are the states of a [Registration]. Deregistered and Abandoned are final. Superseded is
+// final after Close or Drain has been called.
 const (
-	Registering  State = "registering"  // not acknowledged yet
-	Registered   State = "registered"   // acknowledged, and heartbeats succeed
-	Retrying     State = "retrying"     // no node accepted the last try; another one follows
-	Refused      State = "refused"      // the registry refused the instance; another try follows every 30 s
-	Deregistered State = "deregistered" // after Close or Drain
-	Abandoned    State = "abandoned"    // the client was closed, so the lease expires
+	Registering  State = "registering"  // the registry has not acknowledged the instance yet
+	Registered   State = "registered"   // the instance is registered and heartbeats are succeeding
+	Retrying     State = "retrying"     // the last try failed and the client is retrying
+	Refused      State = "refused"      // the registry rejected the instance; the client retries every 30 seconds
+	Deregistered State = "deregistered" // the instance was removed by Close or Drain
+	Abandoned    State = "abandoned"    // the client was closed, so the lease will expire
 
-	// Superseded means that a newer process has registered the instance.
-	// The client waits until that process is gone.
+	// Superseded means that a newer process has taken over the instance. The client waits for that
+	// process to go away before it registers again.
 	Superseded State = "superseded"
 )
 
-// Reasons for another registration; see [Status.Reason].
+// These errors explain why the client had to re-register an instance; see [Status.Reason].
 var (
-	ErrForgotten = errors.New("the instance was not registered any more")
-	ErrReplaced  = errors.New("another document was registered for the instance")
+	// ErrForgotten indicates that the registry no longer had the instance.
+	ErrForgotten = errors.New("instance is no longer registered")
+
+	// ErrReplaced indicates that the registry held a different definition of the instance.
+	ErrReplaced = errors.New("instance was overwritten by a different registration")
 )
 
-// Status describes a [Registration] at one moment.
+// Status describes a [Registration] at a point in time.
 type Status struct {
 	State         State
-	Since         time.Time // start of the state
-	LastHeartbeat time.Time // last acknowledged heartbeat or registration; zero if none
-	Err           error     // of the last try; nil if it succeeded
-	Index         uint64    // at which the last registration or the deregistration was committed
-	Created       bool      // the last registration created the instance; false if it existed
-	Reregistered  int       // how often the client had to register the instance again
-	Reason        error     // why it last had to: [ErrForgotten] or [ErrReplaced]
+	Since         time.Time // when the current state was entered
+	LastHeartbeat time.Time // time of the last acknowledged heartbeat or registration; zero if none
+	Err           error     // error from the last try, or nil if it succeeded
+	Index         uint64    // index at which the last registration or the deregistration was committed
+	Created       bool      // whether the last registration created the instance rather than updating it
+	Reregistered  int       // number of times the client had to re-register the instance
+	Reason        error     // cause of the last re-registration: [ErrForgotten] or [ErrReplaced]
 }
 
-// Registration is an instance that the client keeps registered. It is safe for concurrent use.
+// Registration represents an instance that the client keeps registered. It is safe for concurrent
+// use.
 type Registration struct {
 	owner    *owner
 	wasReady atomic.Bool // see [Registration.AwaitReady]
@@ -73,24 +78,25 @@ func newRegistration(o *owner) *Registration {
 	}
 }
 
-// Instance returns the instance as stored by the last registration, or as given if there was none.
-// The caller may change it.
+// Instance returns a copy of the instance as the registry stored it at the last successful
+// registration. Until a registration succeeds, it returns the instance that was passed to
+// [Client.Register]. The caller may modify the copy.
 func (r *Registration) Instance() registry.Instance {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return *r.instance.Clone()
 }
 
-// Status returns the current status.
+// Status returns the current status of the registration.
 func (r *Registration) Status() Status {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.status
 }
 
-// Changes yields the current status, and the new status after each change, until ctx ends or the
-// state is final. A slow consumer misses intermediate changes. Successful heartbeats are not a
-// change.
+// Changes returns an iterator that yields the current status and then the new status after each
+// change, until ctx is done or the state is final. A slow consumer may miss intermediate changes.
+// Successful heartbeats do not count as changes.
 func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
 	return func(yield func(Status) bool) {
 		for {

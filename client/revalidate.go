@@ -24,14 +24,15 @@ const (
 	maxRevalidateInterval = 10 * time.Second
 )
 
-// Revalidate makes the client check in the background whether the cached instances of a service are
-// current. If the node of its stream is unresponsive or behind, the stream moves to another node,
-// usually within half a second. Packages lb, mesh and grpcresolver call Revalidate when a connection or
-// a call fails, and [Client.Discover] does when it finds no healthy instance. Call it after a failure
-// if you connect to instances yourself.
+// Revalidate asks the client to check in the background whether the cached instances of a service
+// are still current. If the node that serves the watch stream is unresponsive or lagging, the
+// client fails over to another node, usually within half a second. Packages lb, mesh and
+// grpcresolver call Revalidate when a connection or a call fails, and [Client.Discover] calls it
+// when it finds no healthy instances. If you connect to instances yourself, call it after a
+// failure.
 //
-// Revalidate does not block, and may be called for every failure. The client makes at most one check
-// per second, which is one small request if its node works.
+// Revalidate does not block and is cheap enough to call on every failure. The client runs at most
+// one check per second, and a check takes a single small request if the node is healthy.
 func (c *Client) Revalidate(service string) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -89,7 +90,7 @@ func (c *Client) checkStream(ctx context.Context, service string) error {
 	isBehind := func() bool { return c.cache.lacksChange(service, probe.Index, isEmpty) }
 	isStalled := probe.NodeFailed || (isBehind() && concurrent.Sleep(ctx, catchUpTime) && isBehind())
 	if isStalled {
-		c.config.Logger.Debug("reopening a stalled watch", "service", service, "node_failed", probe.NodeFailed)
+		c.config.Logger.Debug("reopening stalled watch", "service", service, "node_failed", probe.NodeFailed)
 		c.cache.mu.Lock()
 		defer c.cache.mu.Unlock()
 		c.cache.requestReopen()

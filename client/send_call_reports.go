@@ -18,15 +18,16 @@ import (
 // doubles from there up to the one that the node asks for, or else [callreport.ReportInterval].
 const firstCallReport = 3 * time.Second
 
-// CallCounter implements [lb.Source]. Applications use [Client.RecordCall].
+// CallCounter implements [lb.Source]. Applications should use [Client.RecordCall] instead.
 func (c *Client) CallCounter() *traffic.Counter { return c.counter }
 
-// RecordCall counts a call to a service, so that the registry can show which applications call the
-// service. Packages mesh and grpcresolver do this for their calls; use it for other protocols. A
-// negative latency means that it was not measured.
+// RecordCall records a call to a service, so that the registry can show which applications call it.
+// Packages mesh and grpcresolver record their calls automatically; use RecordCall for other
+// protocols. Pass a negative latency if it was not measured.
 //
-// RecordCall does not block. The client reports the sums every 5 s to every minute, as the registry
-// asks. Calls are lost if a report fails, or if the client is closed before the next report.
+// RecordCall does not block. The client reports aggregated counts at an interval chosen by the
+// registry, between 5 seconds and one minute. Counts are lost if a report fails or if the client is
+// closed before the next report.
 func (c *Client) RecordCall(service string, latency time.Duration, failed bool) {
 	c.counter.AddCall(registry.FoldName(service), latency, failed)
 }
@@ -66,7 +67,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 				response, err := apiclient.Do(ctx, c.calls, request)
 				maxInterval = callreport.ReportInterval
 				if err != nil {
-					c.config.Logger.Debug("call report lost", "error", err)
+					c.config.Logger.Debug("failed to send call report", "error", err)
 					break
 				}
 				if next := time.Duration(response.Body.NextReport); next >= callreport.MinReportInterval {
@@ -89,7 +90,7 @@ func (c *Client) reportCalls(ctx context.Context) {
 func (c *Client) reportRollouts(ctx context.Context) {
 	for _, reports := range traffic.Requests(c.counter.TakeRolloutReports(c.caller())) {
 		if _, err := apiclient.Do(ctx, c.calls, apiclient.ReportCalls(reports...)); err != nil {
-			c.config.Logger.Debug("call report lost", "error", err)
+			c.config.Logger.Debug("failed to send call report", "error", err)
 			return
 		}
 	}

@@ -119,7 +119,7 @@ func TestClientOutlastsARevokedToken(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		c.wantDiscovered("payments", 3)
 		_ = c.client.Close()
-		if log := c.log.String(); strings.Count(log, "does not accept the credentials") != 1 ||
+		if log := c.log.String(); strings.Count(log, "rejected the client's credentials") != 1 ||
 			strings.Contains(log, "muster_") {
 			t.Errorf("want one warning and no secret in the log:\n%s", log)
 		}
@@ -163,7 +163,7 @@ func TestForbiddenServiceDoesNotAffectOthers(t *testing.T) {
 func TestCredentialsFromTheEnvironment(t *testing.T) {
 	t.Setenv(apiclient.EnvToken, "secret")
 	remote := Config{Addrs: []string{"10.0.0.1:7300"}}
-	if _, err := New(remote); err == nil || !strings.Contains(err.Error(), "without encryption") {
+	if _, err := New(remote); err == nil || !strings.Contains(err.Error(), "in plaintext") {
 		t.Errorf("a token for plain HTTP: %v, want a refusal", err)
 	}
 	t.Setenv(apiclient.EnvCAFile, filepath.Join(testutil.NewPKI(t), auth.CAFile))

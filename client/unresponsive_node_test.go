@@ -191,7 +191,7 @@ type levels struct {
 func (l *levels) Write(line []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if strings.Contains(string(line), "the cache") {
+	if strings.Contains(string(line), `msg="cache`) {
 		l.seen = append(l.seen, strings.TrimPrefix(strings.Fields(string(line))[1], "level="))
 	}
 	return len(line), nil

@@ -12,25 +12,29 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Watch yields a snapshot of a service with instances of every status, and another one after each
-// change, until ctx ends. If the service does not exist, the snapshot has no instances, but can
-// have a policy. A slow consumer misses intermediate snapshots, but never the newest. The first
-// snapshot includes the client's own writes. If no node responds, it is what the cache holds: after
-// a second, or, if that lacks such a write, when all nodes have failed.
+// Watch returns an iterator that yields a snapshot of a service, followed by a new snapshot after
+// each change, until ctx is done. Snapshots include all instances, regardless of status. If the
+// service does not exist, the snapshot has no instances but may still have a policy. A slow
+// consumer may miss intermediate snapshots, but always receives the latest one.
 //
-// Watch also yields errors, and continues afterwards:
+// The first snapshot reflects the client's own writes. If no node responds within a second, it is
+// served from the cache. If the cache is missing one of the client's own writes, this fallback
+// happens only after all nodes have failed.
 //
-//   - [ErrLost] if no node responds or accepts the token. The last snapshot may be outdated. If
-//     there was none, the watch first yields what the cache holds.
-//   - [ErrForbidden] if the token may not read the service, and [ErrTooLarge] if the service is too
-//     large.
-//   - [ErrNewHistory] if the next snapshot may be older than the last one.
+// Watch may also yield the following errors, none of which ends the iteration:
+//
+//   - [ErrLost] if no node responds or accepts the token. The last snapshot may be stale. If no
+//     snapshot has been yielded yet, the watch first yields the cached one, if any.
+//   - [ErrForbidden] if the token is not allowed to read the service.
+//   - [ErrTooLarge] if the service exceeds the client's size limit.
+//   - [ErrNewHistory] if the next snapshot may be older than the previous one.
 //
 // After [Client.Close], the watch ends with [ErrClosed].
 //
-// All watches of a client share one stream, which continues on another node without missing
-// changes. The client acknowledges a change when the consumer asks for the next one, so a drain
-// waits until the consumer has handled it. So do later drains of the client's other services.
+// All of a client's watches share one stream, which fails over between nodes without missing
+// changes. The client acknowledges a change when the consumer asks for the next snapshot, so a
+// drain waits until the consumer has handled the change. A slow consumer also delays later drains
+// of the other services that the client watches.
 func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	service = registry.FoldName(service)
 	return func(yield func(registry.Snapshot, error) bool) {

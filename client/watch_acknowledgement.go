@@ -54,10 +54,10 @@ func (c *Client) acknowledge(ctx context.Context) {
 	}
 }
 
-// DelayAcknowledgement lets the loop of a [Client.Watch] continue without acknowledging the
-// snapshot that it has just received. Drains wait until the returned function is called. Use it if
-// calls to a removed instance are still running. Call the function within seconds, because later
-// changes of all services are not acknowledged either.
+// DelayAcknowledgement lets a [Client.Watch] loop continue without acknowledging the snapshot that
+// it just received. Drains wait until the returned function is called. Use it when calls to a
+// removed instance are still in flight. Call the returned function within a few seconds, because
+// the delay also blocks the acknowledgement of later changes to any service.
 func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -138,6 +138,6 @@ func (c *Client) endWatch() {
 	ctx, cancel := context.WithTimeout(context.Background(), endWatchTimeout)
 	defer cancel()
 	if err := apiclient.EndWatch(ctx, c.calls, node, watch); err != nil {
-		c.config.Logger.Debug("could not end the watch", "node", node, "error", err)
+		c.config.Logger.Debug("failed to close watch", "node", node, "error", err)
 	}
 }

@@ -42,10 +42,10 @@ func (s *stream) decodeEvent(raw api.Event) (e event, err error) {
 		return e, err
 	}
 	if e.Service == "" {
-		return e, errors.New("the service is missing")
+		return e, errors.New("missing service name")
 	}
 	if slices.Contains(e.Instances, nil) || slices.Contains(e.Upserted, nil) {
-		return e, errors.New("an instance is null")
+		return e, errors.New("instance list contains null")
 	}
 	if e.kind == api.EventSnapshot {
 		e.snapshot = newServiceData(e.Service, e.Index, valuesOf(e.Instances), s.policies.decode(e.Service, e.Policy))

@@ -19,7 +19,7 @@ import (
 const reopenDelay = 10 * time.Millisecond
 
 // errReopen ends a stream that [stream.run] replaces by a new one.
-var errReopen = errors.New("the stream must be opened again")
+var errReopen = errors.New("watch stream must be reopened")
 
 // stream reads the events of one watch for all services into the cache. Only one goroutine uses it
 // at a time.
@@ -141,7 +141,7 @@ func (s *stream) follow(ctx context.Context) {
 func (s *stream) prepare(ctx context.Context) error {
 	request, position := s.cache.beginTry(s.client.calls.LastSeen)
 	if len(request.Names()) == 0 {
-		return errors.New("no service is in use")
+		return errors.New("no services to watch")
 	}
 	if !position.Known {
 		s.client.awaitRegistrations(ctx)
@@ -204,11 +204,11 @@ func (c *cache) beginEpoch() {
 func (s *stream) handleEvent(raw api.Event) error {
 	w := &s.watcher
 	if w.At.Cluster != "" && w.At.Cluster != w.Cluster {
-		return errors.New("the client has switched to another cluster while the stream was being opened")
+		return errors.New("client switched to another cluster while opening the watch stream")
 	}
 	e, err := s.decodeEvent(raw)
 	if err != nil {
-		return fmt.Errorf("invalid event %s: %w", raw.Event, err)
+		return fmt.Errorf("invalid %s event: %w", raw.Event, err)
 	}
 	if e.kind == api.EventHello {
 		s.cache.setWatch(w.Node(), e.Watch)
@@ -242,7 +242,7 @@ func (s *stream) handleEvent(raw api.Event) error {
 // startOver asks for snapshots of all services, because the cluster does not have the state at the
 // position of the stream.
 func (s *stream) startOver() error {
-	s.cache.logger.Warn("the cluster was restored from older data", "seen", s.watcher.At.Index)
+	s.cache.logger.Warn("cluster was restored from older data", "seen", s.watcher.At.Index)
 	s.cache.mu.Lock()
 	defer s.cache.mu.Unlock()
 	s.cache.beginEpoch()
@@ -259,7 +259,7 @@ func (s *stream) handleInterruption(ctx context.Context, i apiclient.Interruptio
 	}()
 
 	if service := failedService(s.watcher.Request, i.Err); s.cache.exclude(service, i.Err) {
-		s.cache.logger.Warn("a service can't be watched; its cached instances may be outdated",
+		s.cache.logger.Warn("failed to watch service; cached instances may be stale",
 			"service", service, "error", i.Err)
 		return errReopen
 	}
@@ -284,6 +284,6 @@ func (s *stream) checkHistory(ctx context.Context) {
 	query := apiclient.Query{Status: registry.StatusAny, Linearizable: true}
 	_, _ = apiclient.Do(ctx, s.client.calls, apiclient.Discover(service, query))
 	if _, seen := s.client.calls.LastSeen(); seen < request.MinIndex {
-		s.cache.logger.Warn("the cluster was restored from older data", "index", seen, "seen", request.MinIndex)
+		s.cache.logger.Warn("cluster was restored from older data", "index", seen, "seen", request.MinIndex)
 	}
 }

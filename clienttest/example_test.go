@@ -36,7 +36,7 @@ func Example() {
 	// 10.0.0.7
 }
 
-// An application that registers itself.
+// This example verifies that an application registers and deregisters itself.
 func ExampleServer_Instances() {
 	s := clienttest.NewServer()
 	defer s.Close()

@@ -1,11 +1,12 @@
-// Package clienttest provides a registry for tests of applications that use package client.
+// Package clienttest provides an in-memory registry for testing applications that use package
+// client.
 //
-// A [Server] has the HTTP API, the leases and the drains of a node, but keeps everything in memory
-// and starts within milliseconds. It runs no health checks: the checks of an instance have the
-// status that is reported for them. Calls that change the cluster fail.
+// A [Server] implements the same HTTP API, leases and drains as a real node, but keeps all state in
+// memory and starts within milliseconds. It does not run health checks; each check keeps the status
+// that was last reported for it. Calls that reconfigure the cluster return an error.
 //
-// The package contains most of the server, so import it only in tests.
-// Its functions panic after an error, like those of [net/http/httptest].
+// This package links in most of the Muster server, so import it only from tests. Like those in
+// [net/http/httptest], its functions panic on error.
 package clienttest
 
 import (
@@ -29,12 +30,12 @@ import (
 // wait for itself: the goroutine that makes the change may be the one that reads the watch.
 const maxWait = time.Second
 
-// Server is a registry of one node. Its methods are safe for concurrent use.
+// Server is a single-node, in-memory registry. It is safe for concurrent use.
 //
-// A method that changes an instance returns when all clients that have discovered the service know
-// the change. It waits at most a second for a client that is still busy with an earlier change.
+// Methods that modify an instance block until every client that has discovered the service has seen
+// the change. They wait at most one second for a client that is still handling an earlier change.
 type Server struct {
-	URL string // http://127.0.0.1:PORT, for [client.Config] and the flag --addr of the command line
+	URL string // base URL of the form http://127.0.0.1:PORT, for use in [client.Config] or with the CLI
 
 	node *node.Node
 	stop func()
@@ -43,7 +44,8 @@ type Server struct {
 	clients []*client.Client
 }
 
-// NewServer starts a server on a free port of the loopback interface. The caller must close it.
+// NewServer starts a server on a free loopback port. The caller should call [Server.Close] when
+// finished.
 func NewServer() *Server {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	must(err)
@@ -66,11 +68,11 @@ func NewServer() *Server {
 	return s
 }
 
-// Stop stops the server, but not its clients, to test what an application does while no registry
-// responds.
+// Stop stops the server but leaves its clients running. Use it to test how an application behaves
+// during a registry outage.
 func (s *Server) Stop() { s.stop() }
 
-// Close closes all clients of [Server.Client] and stops the server.
+// Close closes all clients created by [Server.Client] and stops the server.
 func (s *Server) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,7 +83,7 @@ func (s *Server) Close() {
 	s.stop()
 }
 
-// Client returns a new client of the server.
+// Client returns a new client that is configured to use the server.
 func (s *Server) Client() *client.Client {
 	c, err := client.New(client.Config{Addrs: []string{s.URL}})
 	must(err)
@@ -92,31 +94,32 @@ func (s *Server) Client() *client.Client {
 	return c
 }
 
-// Register adds an instance or replaces the one with the same service and ID.
-// It is healthy unless it has checks.
+// Register adds an instance, replacing any existing instance with the same service and ID. An
+// instance without health checks is healthy immediately.
 func (s *Server) Register(i registry.Instance) {
 	s.apply(operation.Register{Instance: i})
 }
 
-// Deregister removes an instance, which must exist.
+// Deregister removes an instance. It panics if the instance does not exist.
 func (s *Server) Deregister(service, id string) {
 	s.apply(operation.Deregister{Service: service, ID: id})
 }
 
-// ReportHealth sets the status of an instance, or of one of its checks if check is not empty.
+// ReportHealth sets the health status of an instance. If check is not empty, it sets the status of
+// that check instead.
 func (s *Server) ReportHealth(service, id, check string, status registry.Status) {
 	report := registry.Report{Status: status, Output: "reported by the test"}
 	s.apply(operation.ReportHealth{Service: service, ID: id, Check: check, Report: report})
 }
 
-// SetPolicy sets or replaces the policy of p.Service.
+// SetPolicy creates or replaces the policy for p.Service.
 func (s *Server) SetPolicy(p registry.Policy) {
 	_, _, err := s.node.ChangePolicy(context.Background(), node.Caller{}, fsm.PolicyChange{Policy: p}, maxWait)
 	must(err)
 }
 
-// Instances returns the instances of a service in every status, sorted by ID, for example to check
-// what an application has registered.
+// Instances returns all instances of a service, regardless of status, sorted by ID. Use it to
+// verify what an application has registered.
 func (s *Server) Instances(service string) (instances []registry.Instance) {
 	state, err := s.node.Read(context.Background(), node.Caller{}, node.Consistency{})
 	must(err)

@@ -29,10 +29,10 @@ func (m *Member) logBlockedUDP(ctx context.Context) {
 		switch {
 		case nodes == logged || ctx.Err() != nil:
 		case nodes == "":
-			m.config.Log.Info("gossip reaches all running nodes over UDP again")
+			m.config.Log.Info("UDP gossip connectivity restored to all running nodes")
 		default:
-			m.config.Log.Warn("some nodes respond over TCP, but not over UDP: "+
-				"a firewall may block UDP on the gossip port, or their gossip keys differ", "nodes", nodes)
+			m.config.Log.Warn("nodes reachable over TCP but not UDP", "nodes", nodes,
+				"hint", "a firewall may be blocking UDP on the gossip port, or the gossip keys may differ")
 		}
 		logged = nodes
 	}

@@ -75,9 +75,9 @@ func TestNodesWithTheSameNameFormNoCluster(t *testing.T) {
 		expect2 := func(c *Config) { c.Self.BootstrapExpect = 2 }
 		first := w.newNode("twin", expect2).start()
 		second := w.newNode("twin", joining(first), expect2).start()
-		first.logs.WaitFor(t, `two nodes have the name`)
-		if len(first.logs.Lines("--node-id")) == 0 {
-			t.Error("the message names no flag")
+		first.logs.WaitFor(t, `duplicate node name`)
+		if len(first.logs.Lines("node-id")) == 0 {
+			t.Error("the message does not name the setting")
 		}
 		for _, n := range []*testNode{first, second} {
 			if n.ClusterID() != "" {
@@ -114,7 +114,7 @@ func TestBootstrapContinuesAfterARestart(t *testing.T) {
 		if clusterID == "" || first.ClusterID() != clusterID {
 			t.Fatalf("the first node has voted for %q, the second for %q, want the same", first.ClusterID(), clusterID)
 		}
-		second.waitForReason(`waits for node "n1"`)
+		second.waitForReason(`waiting for node "n1"`)
 
 		joining(second)(&first.config)
 		first.config.Self.BootstrapExpect = 3
@@ -141,8 +141,8 @@ func TestBootstrapExcludesANodeThatVotedForAnotherCluster(t *testing.T) {
 		if err := second.Start(); err != nil {
 			t.Fatal(err)
 		}
-		first.logs.WaitFor(t, `can't be part of a new cluster`)
-		if len(first.logs.Lines("voted to form cluster "+elsewhere)) == 0 {
+		first.logs.WaitFor(t, `cannot bootstrap with node`)
+		if len(first.logs.Lines("agreed to bootstrap cluster "+elsewhere)) == 0 {
 			t.Error("the message does not name the other cluster")
 		}
 		if first.ClusterID() != "" {

@@ -99,7 +99,7 @@ func TestFirewallForNewConnectionsLowersTheFailureTolerance(t *testing.T) {
 		time.Sleep(35 * time.Second)
 		for _, n := range c.nodes {
 			n.waitForHealth(time.Millisecond, 0, map[*testNode]string{
-				leader: "healthy", b: "unhealthy: " + a.config.Self.Name + " can't connect to " + b.config.Self.Name,
+				leader: "healthy", b: "unhealthy: " + a.config.Self.Name + " cannot connect to " + b.config.Self.Name,
 			})
 		}
 		// Even in a short run, the connection is now more than a minute old, which is a usual idle timeout.

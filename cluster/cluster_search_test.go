@@ -15,7 +15,7 @@ import (
 // The reason for waiting is logged once, 5 s after the first decision.
 func TestNodeAsksAllJoinAddressesBeforeItDecides(t *testing.T) {
 	t.Parallel()
-	const reason = "of the 3 expected voters have met"
+	const reason = "of 3 expected voters"
 	for name, c := range map[string]struct {
 		join    func(*testNetwork) []string
 		decides time.Duration
@@ -49,13 +49,13 @@ func TestWrongPeerAddressIsExplained(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
 		n := c.add("n2", func(c *Config) { c.Self.PeerAddr = "127.0.0.1:1" }).start().waitForCluster()
-		n.waitForReason("can't connect to 127.0.0.1:1; check the firewall, and --peer-addr or --advertise-peer")
+		n.waitForReason("cannot connect to 127.0.0.1:1, so check the firewall and the peer-addr and advertise-peer")
 
 		first := w.newNode("first", func(c *Config) { c.Self.BootstrapExpect = 2 }).start()
 		w.newNode("second", joining(first), func(c *Config) {
 			c.Self.BootstrapExpect, c.Self.PeerAddr = 2, "127.0.0.1:1"
 		}).start()
-		first.waitForReason("check the firewall, and its --peer-addr or --advertise-peer")
+		first.waitForReason("check the firewall and its peer-addr and advertise-peer")
 	})
 }
 
@@ -70,7 +70,7 @@ func TestMemberWarnsAboutItsLoopbackAddress(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.stop()
-		n.start().logs.WaitFor(t, "this node has a loopback address")
+		n.start().logs.WaitFor(t, "cannot reach this node's loopback address")
 	})
 }
 

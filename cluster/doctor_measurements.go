@@ -36,7 +36,7 @@ const (
 // Diagnose measures the disk of this node, and opens new connections to all other members.
 // It takes up to 3 s and needs no leader.
 func (m *Member) Diagnose(ctx context.Context) api.Diagnosis {
-	timedOut := fmt.Errorf("no result within %s", diagnosisTimeout)
+	timedOut := fmt.Errorf("timed out after %s", diagnosisTimeout)
 	ctx, cancel := context.WithTimeoutCause(ctx, diagnosisTimeout, timedOut)
 	defer cancel()
 

@@ -32,7 +32,7 @@ func TestBlockedUDPIsLoggedOnce(t *testing.T) {
 		n4.start().waitForCluster()
 		c.nodes[1].stop()
 		time.Sleep(3 * udpInterval)
-		if lines := n1.logs.Lines("some nodes respond over TCP"); len(lines) != 0 {
+		if lines := n1.logs.Lines("reachable over TCP but not UDP"); len(lines) != 0 {
 			t.Fatalf("a stopped node is taken for a firewall: %q", lines)
 		}
 
@@ -43,8 +43,8 @@ func TestBlockedUDPIsLoggedOnce(t *testing.T) {
 			t.Errorf("the link is %+v, want an error only for UDP", link)
 		}
 		closed.Store(false)
-		n1.logs.WaitFor(t, "over UDP again")
-		if lines := n1.logs.Lines("some nodes respond over TCP"); len(lines) != 1 ||
+		n1.logs.WaitFor(t, "UDP gossip connectivity restored")
+		if lines := n1.logs.Lines("reachable over TCP but not UDP"); len(lines) != 1 ||
 			!strings.Contains(lines[0], "n4 ("+n4.GossipAddr()) {
 			t.Errorf("got %q, want one line that names n4", lines)
 		}

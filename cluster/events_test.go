@@ -18,10 +18,10 @@ func TestLeaderLogsUnreachableNodesOnce(t *testing.T) {
 		for _, n := range c.others(away) {
 			w.Disconnect(away.config.Self.Name, n.config.Self.Name)
 		}
-		leader.logs.WaitFor(t, `msg="a node does not respond" node=`+away.config.Self.Name)
+		leader.logs.WaitFor(t, `msg="node is unreachable" node=`+away.config.Self.Name)
 		w.Reconnect()
-		leader.logs.WaitFor(t, `msg="a node responds again" node=`+away.config.Self.Name)
-		if n := len(leader.logs.Lines("does not respond")); n != 1 {
+		leader.logs.WaitFor(t, `msg="node is reachable again" node=`+away.config.Self.Name)
+		if n := len(leader.logs.Lines("node is unreachable")); n != 1 {
 			t.Errorf("logged %d times, want 1", n)
 		}
 		if errs := leader.logs.Lines("level=ERROR"); len(errs) > 0 {
@@ -56,7 +56,7 @@ func TestEventsOnAFollower(t *testing.T) {
 		leader.AnnounceStop(t.Context())
 		leader.StepDown(t.Context())
 		leader.stop()
-		want("node_stopped", "leader_elected transferred the node is stopping")
+		want("node_stopped", "leader_elected transferred node is shutting down")
 		leader.start()
 		want("node_started after_stop")
 

@@ -49,7 +49,7 @@ func callOf(name string, expect int) func(*testing.T, []byte) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			if _, err := n.Port.CallLocal(ctx, name, request); name != "relay" &&
-				strings.HasPrefix(fmt.Sprint(err), "no such call") {
+				strings.HasPrefix(fmt.Sprint(err), "unknown peer RPC") {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second) // Background work uses what the call has stored.

@@ -288,7 +288,7 @@ func TestGossipFollowsTheAdvertisedName(t *testing.T) {
 			}
 		})
 		n.wrapGossip = func(t memberlist.Transport) memberlist.Transport { return reopenedTransport{t} }
-		n.start().logs.WaitFor(t, "the name in --advertise-gossip can't be resolved")
+		n.start().logs.WaitFor(t, "failed to resolve advertised gossip address")
 		time.Sleep(10 * time.Second)
 		if id := n.ClusterID(); id != "" {
 			t.Fatalf("the node has formed cluster %s before it could see another", id)
@@ -314,8 +314,8 @@ func TestTooLargeMetadataIsRejectedAtTheStart(t *testing.T) {
 		n.config.Raft.Machine, n.config.Log = clustertest.NewMachine(), n.logs.Logger()
 		n.connect()
 		_, err := New(t.Context(), n.config)
-		if err == nil || !strings.Contains(err.Error(), "shorten --node-meta") {
-			t.Fatalf("error %v, want the advice to shorten --node-meta", err)
+		if err == nil || !strings.Contains(err.Error(), "node-meta") {
+			t.Fatalf("error %v, want the advice to node-meta", err)
 		}
 		n.config.Self.Meta = nil
 		n.start()

@@ -38,9 +38,9 @@ func TestJoinWithTheNameOfALiveNodeIsRejected(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
 		twin := c.add("n1").start()
-		twin.logs.WaitFor(t, "the cluster refuses this node")
-		if len(twin.logs.Lines("--node-id")) == 0 {
-			t.Error("the message names no flag")
+		twin.logs.WaitFor(t, "join request rejected")
+		if len(twin.logs.Lines("node-id")) == 0 {
+			t.Error("the message does not name the setting")
 		}
 		if twin.ClusterID() != "" || len(c.nodes[0].Members()) != 1 {
 			t.Errorf("the node is in cluster %q; servers %v, want no cluster and one server", twin.ClusterID(),
@@ -63,7 +63,8 @@ func TestOneOfTwoJoiningNodesWithTheSameNameIsAccepted(t *testing.T) {
 			}
 		}
 		testutil.Eventually(t, testTimeout, func() error {
-			refused := len(twins[0].logs.Lines("refuses this node")) + len(twins[1].logs.Lines("refuses this node"))
+			const rejection = "join request rejected"
+			refused := len(twins[0].logs.Lines(rejection)) + len(twins[1].logs.Lines(rejection))
 			if refused == 0 {
 				return errors.New("no node was refused")
 			}
@@ -86,7 +87,7 @@ func TestJoinWithAnOldCommandVersionIsRejected(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1, supporting(5))
 		late := c.add("n2", supporting(4)).start()
-		late.logs.WaitFor(t, "start a newer muster")
+		late.logs.WaitFor(t, "upgrade Muster")
 		if late.JoinedCluster() != "" {
 			t.Error("the node has joined")
 		}

@@ -1,13 +1,13 @@
-// Package cluster makes a process a member of a Muster cluster.
-// It assembles, starts and closes four parts:
+// Package cluster runs a process as a member of a Muster cluster. It assembles, starts and shuts
+// down four components:
 //
-//	peer        connects the nodes, and keeps a table of their statuses
-//	gossip      finds nodes and their addresses
+//	peer        connects the nodes and tracks their status
+//	gossip      discovers nodes and their addresses
 //	consensus   replicates a log of commands with Raft
-//	membership  decides who is a member
+//	membership  decides which nodes are members
 //
-// These parts know nothing of services and instances. [New] opens the files and the peer port. Then
-// set the handlers for calls of other nodes, and call [Member.Start].
+// These components are unaware of services and instances. Call [New] to open the data files and the
+// peer port, register the handlers for peer RPCs, and then call [Member.Start].
 //
 // This package is part of the Muster server. It is not a stable API.
 package cluster
@@ -172,7 +172,7 @@ func (m *Member) Start() error {
 
 	m.running.Go(func() {
 		if err := m.Port.Serve(); err != nil && !errors.Is(err, net.ErrClosed) {
-			m.fail(fmt.Errorf("serve the peer port: %w", err))
+			m.fail(fmt.Errorf("serve peer port: %w", err))
 		}
 	})
 	m.running.Go(func() { m.Table.Run(ctx) })

@@ -43,11 +43,11 @@ func TestFailedStartReleasesEverything(t *testing.T) {
 		cause, message string
 		permanent      bool
 	}{
-		{"the directory of Raft", "create the directory for Raft", true},
+		{"the directory of Raft", "create Raft directory", true},
 		{"the identity", "is corrupted", true},
-		{"the peer port", "open the peer port", false},
-		{"the gossip port", "open the gossip port", false},
-		{"the log", "the log has no entries", false},
+		{"the peer port", "listen on peer port", false},
+		{"the gossip port", "open gossip port", false},
+		{"the log", "no entries", false},
 	} {
 		t.Run(c.cause, func(t *testing.T) {
 			defer goleak.VerifyNone(t, ignoredGoroutines(goleak.IgnoreCurrent())...)

@@ -26,7 +26,7 @@ func TestNodeWithoutItsDiskReplacesItself(t *testing.T) {
 		index := c.leaderOf(c.others(lost)...).commit("while it is away")
 		joining(c.others(lost)...)(&lost.config)
 		lost.start()
-		lost.logs.WaitFor(t, "has the name \\\""+label) // The old node may still be alive.
+		lost.logs.WaitFor(t, label+"\\\" is in use") // The old node may still be alive.
 		lost.waitForCluster()
 
 		// The node has the address of the old one, and must not respond in its name.

@@ -47,7 +47,7 @@ func (m *Member) findNode(ctx context.Context, node string) (found api.Node, err
 		}
 	}
 	if len(ids) > 1 {
-		return api.Node{}, fmt.Errorf("%w: %q stands for %d nodes; use the Raft id of one of them: %s",
+		return api.Node{}, fmt.Errorf("%w: %q matches %d nodes; specify one by Raft ID: %s",
 			fault.ErrConflict, node, len(ids), strings.Join(ids, ", "))
 	}
 	return found, nil

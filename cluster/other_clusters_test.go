@@ -62,7 +62,7 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			n.withoutDisk(firstFlags)
 		}
 		for _, n := range lost {
-			n.logs.WaitFor(t, "this node has seen a cluster")
+			n.logs.WaitFor(t, "detected an existing cluster")
 		}
 
 		// The operator stops the last nodes that have the data.
@@ -76,7 +76,7 @@ func TestNodesWithoutDisksFormNoClusterBesideOthers(t *testing.T) {
 			n.start()
 		}
 		for _, n := range lost {
-			n.waitForReason("muster cluster init --force")
+			n.waitForReason("muster help cluster init")
 			testutil.Eventually(t, testTimeout, func() error {
 				if met := len(n.Gossip.Nodes()); met != 3 {
 					return fmt.Errorf("%s has met %d nodes", n.config.Self.Name, met)
@@ -134,7 +134,7 @@ func TestNewNodesDoNotJoinTheClusterThatHadTheirAddress(t *testing.T) {
 			if id := n.ClusterID(); id != "" {
 				t.Fatalf("the new node %s is in cluster %s, want none", n.config.Self.Name, id)
 			}
-			n.waitForReason("has seen cluster " + lost.ClusterID())
+			n.waitForReason("previously saw cluster " + lost.ClusterID())
 		}
 		waitForAlive(t, []*gossip.Gossip{old.nodes[0].Gossip, old.nodes[1].Gossip}, 2, 2)
 
@@ -155,8 +155,8 @@ func TestFirstNodeWithoutItsDiskFormsNoClusterBesideOthers(t *testing.T) {
 		c.add("n2").start()
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
 		first := c.nodes[0].withoutDisk(func(c *Config) { c.Membership.BootstrapDelay = 5 * time.Second })
-		first.logs.WaitFor(t, "this node has seen a cluster")
-		first.waitForReason("A node of it runs on " + c.nodes[1].host)
+		first.logs.WaitFor(t, "detected an existing cluster")
+		first.waitForReason("One of its members is running on " + c.nodes[1].host)
 		if id := first.ClusterID(); id != "" {
 			t.Errorf("the node is in cluster %s, want none", id)
 		}
@@ -183,7 +183,7 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 			t.Errorf("gossip with the other cluster: %v, want a refusal", err)
 		}
 		for _, n := range []*testNode{a, b} {
-			n.logs.WaitFor(t, "gossip has found a node of another cluster")
+			n.logs.WaitFor(t, "ignoring gossip from a node of another cluster")
 			if met := n.Gossip.Nodes(); len(met) != 1 {
 				t.Errorf("gossip of %s knows %v, want only itself", n.config.Self.Name, met)
 			}
@@ -191,7 +191,7 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 
 		at := peer.Member{RaftID: b.RaftID(), Name: "b", PeerAddr: b.PeerAddr()}
 		err := a.callAt(at)
-		if err == nil || !strings.Contains(err.Error(), "belongs to cluster "+ids[1]) {
+		if err == nil || !strings.Contains(err.Error(), "receiver is in cluster "+ids[1]) {
 			t.Errorf("a call from the other cluster: %v, want a refusal that names the cluster", err)
 		}
 		if a.connectRaft(at) == nil {
@@ -199,7 +199,7 @@ func TestTwoClustersNeverMerge(t *testing.T) {
 		}
 
 		late := w.newNode("late", joining(a, b)).start()
-		late.logs.WaitFor(t, "names nodes of two clusters")
+		late.logs.WaitFor(t, "two different clusters")
 		for i, n := range []*testNode{a, b} {
 			if n.ClusterID() != ids[i] || len(n.Members()) != 1 {
 				t.Errorf("%s: cluster %s, before %s, servers %v", n.config.Self.Name, n.ClusterID(), ids[i],

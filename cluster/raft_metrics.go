@@ -37,25 +37,25 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 
 	selected := libraryMetrics{
 		{"raft", "commitTime"}: histogram("muster_raft_commit_duration_seconds",
-			"Time until a majority had stored a log entry, while this node was the leader."),
+			"Time to commit a log entry to a quorum, measured on the leader."),
 		{"raft", "boltdb", "storeLogs"}: histogram("muster_raft_log_write_duration_seconds",
-			"Time to write log entries to the disk of this node and to sync them."),
+			"Time to write and sync log entries to this node's disk."),
 		{"raft", "replication", "appendEntries", "rpc"}: histogram("muster_raft_replication_duration_seconds",
-			"Time until a follower responded to a request to append log entries, also an empty one."),
+			"Round-trip time of AppendEntries requests to followers, including empty requests."),
 		{"raft", "fsm", "applyBatch"}: histogram("muster_raft_apply_duration_seconds",
-			"Time to apply a batch of committed log entries to the state."),
+			"Time to apply a batch of committed log entries to the state machine."),
 		{"raft", "snapshot", "persist"}: histogram("muster_raft_snapshot_duration_seconds",
 			"Time to write a Raft snapshot."),
 		{"raft", "replication", "installSnapshot"}: histogram("muster_raft_snapshot_send_duration_seconds",
-			"Time to send a Raft snapshot to a follower that the log can't bring up to date."),
+			"Time to send a Raft snapshot to a follower that is too far behind to catch up from the log."),
 		{"raft", "transition", "heartbeat_timeout"}: counter("muster_raft_heartbeat_timeouts_total",
-			"Times that this node had no contact with a leader in time and became a candidate."),
+			"Number of times this node became a candidate after a leader heartbeat timeout."),
 		{"raft", "transition", "leader_lease_timeout"}: counter("muster_raft_leader_lease_timeouts_total",
-			"Times that this node stepped down as the leader because it could not reach a majority."),
+			"Number of times this node stepped down as leader because it could not reach a quorum."),
 		{"memberlist", "msg", "suspect"}: counter("muster_gossip_suspicions_total",
-			"Times that this node began to suspect that another node had failed."),
+			"Number of times this node marked another node as suspect."),
 		{"memberlist", "health", "score"}: gauge("muster_gossip_health_score",
-			"0 if this node gets and sends gossip in time. It rises up to 7 if this node is slow or cut off."),
+			"Gossip health of this node, from 0 (healthy) to 7 (slow or partitioned)."),
 	}
 
 	// Raft and memberlist report to hashicorp/go-metrics, and raft-boltdb v2.3.0 to its predecessor
@@ -65,7 +65,7 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 	logConfig := &armon.Config{TimerGranularity: time.Second, FilterDefault: true}
 	_, logErr := armon.NewGlobal(logConfig, &logSink{selected: selected})
 	if err := errors.Join(append(errs, raftErr, logErr)...); err != nil {
-		return fmt.Errorf("export the metrics of Raft: %w", err)
+		return fmt.Errorf("register Raft metrics: %w", err)
 	}
 	return nil
 }

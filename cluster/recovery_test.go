@@ -124,7 +124,7 @@ func TestRecoverARemovedNode(t *testing.T) {
 func TestRecoveryNeedsANodeOfACluster(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
-		const message = "no node of a cluster"
+		const message = "not the data directory of a cluster member"
 		_, err := membership.OpenRecovery(t.TempDir(), new(clustertest.Logs).Logger())
 		if err == nil || !strings.Contains(err.Error(), message) {
 			t.Errorf("an empty directory: %v, want %q", err, message)

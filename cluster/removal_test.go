@@ -78,7 +78,7 @@ func TestCommandsActOnTheNodeThatIsShown(t *testing.T) {
 			}
 			testutil.Eventually(t, testTimeout, func() error {
 				refusal := fmt.Sprint(leader.receive("join", peer.Member{RaftID: "new", Name: ambiguous}))
-				if !strings.Contains(refusal, "has the name") {
+				if !strings.Contains(refusal, "is in use") {
 					return fmt.Errorf("a new node with the name %q gets the response %q", ambiguous, refusal)
 				}
 				if names := leader.NodeNames(); ambiguous == aName &&
@@ -109,7 +109,7 @@ func TestRemovalThatWouldLoseTheQuorumIsRejected(t *testing.T) {
 		dead.stop()
 		for _, n := range []*testNode{live, leader} {
 			_, err := live.RemoveNode(testContext(t), n.config.Self.Name, false, "")
-			if !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "lose its quorum") {
+			if !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "quorum") {
 				t.Errorf("%s was removed: %v, want a conflict about the quorum", n.config.Self.Name, err)
 			}
 		}

@@ -4,7 +4,7 @@
 set -eu
 
 if [ $# -ne 2 ] || ! [ "$2" -ge 1 ] 2>/dev/null; then
-	echo "usage: backup.sh DIRECTORY COUNT, with a COUNT of at least 1" >&2
+	echo "usage: backup.sh DIRECTORY COUNT (COUNT must be at least 1)" >&2
 	exit 2
 fi
 directory=$1 count=$2

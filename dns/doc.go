@@ -1,9 +1,9 @@
-// Package dns answers DNS queries about services and hosts from the state of one node. It is
-// authoritative for the domains muster. and consul., and for the domains of --dns-domain. Each
-// domain contains the same names. Queries for any other domain are refused. docs/reference/dns.md
-// lists the names.
+// Package dns answers DNS queries for services and hosts from a node's local state. It is
+// authoritative for "muster.", "consul." and any domains in the dns-domain setting, and serves the
+// same names under each. Queries for other domains are refused. See docs/reference/dns.md for the
+// supported names.
 //
-// DNS has no credentials, so the caller is always anonymous.
+// DNS queries carry no credentials, so they are always treated as anonymous.
 //
 // This package is part of the Muster server. It is not a stable API.
 package dns

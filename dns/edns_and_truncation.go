@@ -22,7 +22,8 @@ const (
 func (s *Server) respond(ctx context.Context, caller node.Caller, packet []byte, overTCP bool) []byte {
 	defer func() { // As in net/http, one message must not crash the node.
 		if cause := recover(); cause != nil {
-			s.log.Error("panic in a DNS query", "from", caller.Address, "panic", cause, "stack", string(debug.Stack()))
+			s.log.Error("panic while serving DNS query",
+				"from", caller.Address, "panic", cause, "stack", string(debug.Stack()))
 		}
 	}()
 

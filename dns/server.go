@@ -100,7 +100,7 @@ func New(n *node.Node, domains []string, ttl time.Duration, log *slog.Logger) *S
 
 	queries := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "muster_dns_questions_total",
-		Help: "DNS queries by response code.",
+		Help: "Total number of DNS queries by response code.",
 	}, []string{"code"})
 	for _, code := range []int{dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeRefused, dns.RcodeServerFailure} {
 		// Export each counter as 0, because Prometheus sees the first query only as an increase
@@ -201,7 +201,7 @@ func (s *Server) answerTCP(conn *quota.Conn, packet []byte) error {
 	err = s.node.Compute(conn.Context(), caller, func(ctx context.Context) error {
 		answer = s.respond(ctx, caller, packet, true)
 		if answer == nil {
-			return errors.New("the message is not a query")
+			return errors.New("message is not a DNS query")
 		}
 		answer = append(binary.BigEndian.AppendUint16(nil, uint16(len(answer))), answer...)
 		return caller.Reserve(nil, len(answer))

@@ -78,7 +78,7 @@ func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err err
 	// header of that entry.
 	number, _, size := protowire.ConsumeField(data)
 	if number != entryCommand || size != len(data) {
-		return nil, 0, errors.New("the data must consist of exactly one command")
+		return nil, 0, errors.New("data must contain exactly one command")
 	}
 
 	var e logEntry
@@ -120,7 +120,7 @@ func (m *Machine) EncodeResult(result any) []byte {
 func (m *Machine) DecodeResult(data []byte) (any, error) {
 	var r Result
 	if err := codec.Decode(data, r.fields); err != nil {
-		return nil, fmt.Errorf("decode the result of a command: %w", err)
+		return nil, fmt.Errorf("decode command result: %w", err)
 	}
 	return r, nil
 }

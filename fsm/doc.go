@@ -1,26 +1,26 @@
-// Package fsm is the replicated state machine: it applies the Raft log to the registry's state, on
-// every node with the same result.
+// Package fsm implements the replicated state machine. It applies the Raft log to the registry
+// state deterministically, so every node arrives at the same result.
 //
-//   - command.go: the list of commands, their versions and their result
-//   - log_entry.go: how commands are encoded in an entry of the log
+//   - command.go: the list of commands, their versions and their results
+//   - log_entry.go: encoding of commands in log entries
 //   - write_command.go, policy_command.go, rollout_commands.go, host_maintenance_command.go,
-//     token_commands.go: the commands
-//   - rollout_transitions.go: how rollouts start and end
-//   - split_rules.go: which changes of the shares are refused
-//   - full_registry.go: what the leader refuses if the registry is full
-//   - machine.go: how entries are applied and published
-//   - idempotent_retries.go, history_adapter.go: what the state remembers of past writes
-//   - recent_hashes.go: the hashes with which nodes compare their states
-//   - snapshot.go, backup.go: how the state gets to other nodes and into a backup
-//   - checkpoint_schedule.go: when the state is saved to disk
-//   - restore_chunk_sender.go: how a backup is sent through the log
-//   - restore_chunk_receiver.go: how each node stages the backup
-//   - what_restore_keeps.go: what a restore replaces, and what it keeps
-//   - restore_grace_period.go: how long leases do not expire after a restore
+//     token_commands.go: the individual commands
+//   - rollout_transitions.go: starting and ending rollouts
+//   - split_rules.go: validation of changes to traffic splits
+//   - full_registry.go: writes that the leader rejects when the registry is full
+//   - machine.go: applying entries and publishing the new state
+//   - idempotent_retries.go, history_adapter.go: records of past writes
+//   - recent_hashes.go: hashes that nodes use to compare their states
+//   - snapshot.go, backup.go: snapshots for other nodes and for backups
+//   - checkpoint_schedule.go: scheduling of checkpoints
+//   - restore_chunk_sender.go: sending a backup through the log
+//   - restore_chunk_receiver.go: staging a backup on each node
+//   - what_restore_keeps.go: what a restore replaces and what it preserves
+//   - restore_grace_period.go: the grace period for leases after a restore
 //
-// To apply an entry, the machine uses no clock, no random numbers and no map order. The entry
-// contains every input that the state does not determine, such as the time. The package does not
-// use the network; package cluster commits the entries.
+// Applying an entry never depends on the clock, random numbers or map iteration order. Any input
+// that does not come from the state, such as the current time, is recorded in the entry. This
+// package does not use the network; entries are committed by package cluster.
 //
 // This package is part of the Muster server. It is not a stable API.
 package fsm

@@ -57,7 +57,8 @@ func (m *Machine) CheckCapacity(command Command) error {
 		// [catalog.State.Size] estimates.
 		if command.kind == stepChunk && command.number >= uint64(m.capacity/maxChunkSize) {
 			m.refusals.Add(1)
-			return fmt.Errorf("%w: limit state: the snapshot is larger than %s; give all nodes more memory",
+			return fmt.Errorf("%w (limit state): snapshot exceeds the registry capacity of %s; "+
+				"give all nodes more memory",
 				registry.ErrInvalid, humanize.IBytes(uint64(m.capacity)))
 		}
 	}
@@ -73,7 +74,7 @@ func (m *Machine) checkRoomForPolicy(state *catalog.State, service string) error
 
 func (m *Machine) refuseAsFull(state *catalog.State, advice string) error {
 	m.refusals.Add(1)
-	return fmt.Errorf("%w: limit state: the registry is full, with %s of %s; %s",
+	return fmt.Errorf("%w (limit state): the registry is full (%s of %s used); %s",
 		fault.ErrOverloaded, humanize.IBytes(uint64(state.Size())), humanize.IBytes(uint64(m.capacity)), advice)
 }
 
@@ -96,7 +97,7 @@ func (m *Machine) exceeds(state *catalog.State, op operation.Operation) (advice 
 func (m *Machine) textExceeds(state *catalog.State, text string) (advice string) {
 	limit := m.capacity + m.capacity/textReserveDivisor
 	if len(text) > shortText && state.Size() >= limit {
-		return fmt.Sprintf("send an output or a reason of at most %d bytes", shortText)
+		return fmt.Sprintf("shorten the output or reason to at most %d bytes", shortText)
 	}
 	return ""
 }

@@ -43,10 +43,10 @@ func (RecordIncidents) Idempotent() bool { return true }
 // Validate implements [Command].
 func (r RecordIncidents) Validate() error {
 	if len(r.Incidents) > MaxIncidents {
-		return &registry.InvalidError{Field: "incidents", Reason: fmt.Sprintf("must be at most %d", MaxIncidents)}
+		return &registry.InvalidError{Field: "incidents", Reason: fmt.Sprintf("exceeds the limit of %d", MaxIncidents)}
 	}
 	if slices.ContainsFunc(r.Incidents, isInvalidIncident) {
-		reason := fmt.Sprintf("must each have a valid service and at most %d bytes", maxIncidentBytes)
+		reason := fmt.Sprintf("each incident must have a valid service name and be at most %d bytes", maxIncidentBytes)
 		return &registry.InvalidError{Field: "incidents", Reason: reason}
 	}
 	return nil
@@ -169,7 +169,7 @@ func (RecordNodeStart) Idempotent() bool { return true }
 // Validate implements [Command].
 func (r RecordNodeStart) Validate() error {
 	if len(r.Start.Node) > registry.MaxNameBytes || len(r.Start.Version) > registry.MaxNameBytes {
-		reason := fmt.Sprintf("must have a name and a version of at most %d bytes", registry.MaxNameBytes)
+		reason := fmt.Sprintf("name and version must each be at most %d bytes long", registry.MaxNameBytes)
 		return &registry.InvalidError{Field: "node", Reason: reason}
 	}
 	return nil

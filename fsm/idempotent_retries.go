@@ -90,7 +90,8 @@ func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 }
 
 func errKeyReused(record *store.IdempotencyRecord) error {
-	return fmt.Errorf("%w: the idempotency key %q was used for another write at index %d; use a new key for each write",
+	return fmt.Errorf("%w: idempotency key %q was already used for a different write at index %d; "+
+		"use a new key for each write",
 		fault.ErrConflict, record.Key, record.Index)
 }
 
@@ -99,7 +100,7 @@ func refusalOf(record *store.IdempotencyRecord) error {
 	if record.Error == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w; this write with the idempotency key %q was refused at index %d",
+	return fmt.Errorf("%w; the original write with idempotency key %q was rejected at index %d",
 		record.Error.Err(), record.Key, record.Index)
 }
 

@@ -27,7 +27,7 @@ func encodeCommand(kind byte, encoded []byte) []byte {
 
 // errUnreadable means that this node can't apply a committed entry. The node must stop: if it
 // skipped the entry, its state would differ from the other nodes'.
-var errUnreadable = errors.New("can't read a log entry")
+var errUnreadable = errors.New("unreadable log entry")
 
 // logEntry is an entry of the log. It is encoded as a CRC32C, the version in one byte, and fields.
 // Fields with an unknown number are skipped, but a command of an unknown kind is an error.
@@ -73,7 +73,7 @@ func (d decoders) entry(log *raft.Log) (*logEntry, error) {
 		version = int(b[0])
 	}
 	if version < 1 || version > CommandVersion {
-		const format = "%w: this binary supports command versions up to %d only; start a newer muster on this node"
+		const format = "%w: this binary only supports command versions up to %d; upgrade Muster on this node"
 		return nil, fmt.Errorf(format, errUnreadable, CommandVersion)
 	}
 
@@ -90,7 +90,7 @@ func (d decoders) fields(b []byte, e *logEntry) error {
 		e.header(c)
 		codec.DecodeEach(c, entryCommand, "commands", func(b []byte) error {
 			if len(b) == 0 || d[b[0]] == nil {
-				return fmt.Errorf("a command has the unknown kind %.1q", b)
+				return fmt.Errorf("unknown command kind %.1q", b)
 			}
 			command, err := d[b[0]](b[1:])
 			e.commands = append(e.commands, command)

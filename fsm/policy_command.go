@@ -111,7 +111,7 @@ func (p PolicyChange) checkPrecondition(old *registry.Policy) error {
 
 	hasOtherIndex := p.If.Match != 0 && p.If.Match != old.ModifyIndex
 	if p.If.Absent || hasOtherIndex {
-		return fmt.Errorf("%w: service %q has a policy with the modify_index %d",
+		return fmt.Errorf("%w: service %q has an existing policy with modify_index %d",
 			registry.ErrPreconditionFailed, service, old.ModifyIndex)
 	}
 	return nil
@@ -123,7 +123,7 @@ func (p PolicyChange) replace(t *txn, old, next *registry.Policy) error {
 		return err
 	}
 	if old == nil && next == nil {
-		return fmt.Errorf("%w: service %q has none", registry.ErrPolicyNotFound, p.Policy.Service)
+		return fmt.Errorf("%w for service %q", registry.ErrPolicyNotFound, p.Policy.Service)
 	}
 	if old == next {
 		return nil

@@ -58,11 +58,11 @@ func (restoreStep) Idempotent() bool { return false }
 
 func (s restoreStep) Validate() error {
 	if !registry.ValidName(s.id) { // The ID becomes a part of the keys of the staged chunks.
-		return fmt.Errorf("%w: the ID %q of a restore", registry.ErrInvalid, s.id)
+		return fmt.Errorf("%w: malformed restore ID %q", registry.ErrInvalid, s.id)
 	}
 	validSize := len(s.data) > 0 && len(s.data) <= maxChunkSize
 	if s.kind == stepChunk && !validSize {
-		return fmt.Errorf("%w: a chunk of a restore must have 1 to %d bytes", registry.ErrInvalid, maxChunkSize)
+		return fmt.Errorf("%w: restore chunk must be 1 to %d bytes long", registry.ErrInvalid, maxChunkSize)
 	}
 	return s.by.Validate()
 }
@@ -79,7 +79,7 @@ func decodeRestoreStep(b []byte) (Command, error) {
 	}
 	knownKind := s.kind >= stepChunk && s.kind <= stepSettle
 	if s.id == "" || !knownKind {
-		return s, fmt.Errorf("%w: a step of restore %q has the kind %d", codec.ErrCorrupt, s.id, s.kind)
+		return s, fmt.Errorf("%w: invalid restore step (ID %q, kind %d)", codec.ErrCorrupt, s.id, s.kind)
 	}
 	return s, nil
 }
@@ -127,7 +127,7 @@ func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging
 	next := uint64(len(staging.Chunks()))
 	switch {
 	case s.id == staging.LastResult().ID:
-		return staging, fmt.Errorf("%w: restore %s is finished", fault.ErrConflict, s.id)
+		return staging, fmt.Errorf("%w: restore %s has already finished", fault.ErrConflict, s.id)
 	case s.id != staging.ID() && s.number > 0:
 		return staging, errRestoreEnded(s.id)
 	case s.id != staging.ID():
@@ -135,15 +135,15 @@ func addChunk(staging store.RestoreStaging, s restoreStep) (store.RestoreStaging
 	case s.number < next && bytes.Equal(s.data, staging.Chunks()[s.number]):
 		return staging, nil
 	case s.number != next:
-		return staging, fmt.Errorf("%w: got chunk %d instead of chunk %d", fault.ErrConflict, s.number, next)
+		return staging, fmt.Errorf("%w: got chunk %d, expected chunk %d", fault.ErrConflict, s.number, next)
 	case !staging.HasRoom(s.data):
-		return staging, fmt.Errorf("%w: a snapshot must not have more than %d bytes and %d chunks",
+		return staging, fmt.Errorf("%w: snapshot exceeds the limit of %d bytes or %d chunks",
 			registry.ErrInvalid, MaxSnapshotSize, store.MaxStagedChunks)
 	}
 	return staging.Add(s.id, bytes.Clone(s.data)), nil // Raft may reuse the memory of the entry.
 }
 
 func errRestoreEnded(id string) error {
-	return fmt.Errorf("%w: restore %s is not in progress any more: it was aborted, or another restore has begun",
+	return fmt.Errorf("%w: restore %s is no longer in progress; it was aborted or superseded by another restore",
 		fault.ErrConflict, id)
 }

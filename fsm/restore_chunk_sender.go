@@ -83,7 +83,7 @@ func (propose Propose) chunks(ctx context.Context, id string, snapshot io.Reader
 		case errors.Is(readErr, io.EOF), errors.Is(readErr, io.ErrUnexpectedEOF):
 			return nil
 		case readErr != nil:
-			return fmt.Errorf("read the snapshot: %w", readErr)
+			return fmt.Errorf("read snapshot: %w", readErr)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func chunkError(ctx context.Context, number uint64, err error) error {
 		return fmt.Errorf("chunk %d: %w", number, err)
 	}
 	if ctx.Err() != nil {
-		return fmt.Errorf("%w: the restore was canceled at chunk %d; nothing was changed", context.Cause(ctx), number)
+		return fmt.Errorf("%w: restore was canceled at chunk %d; nothing was changed", context.Cause(ctx), number)
 	}
 	kind := fault.ErrTimeout
 	for _, cause := range []error{fault.ErrNoLeader, fault.ErrOverloaded} {
@@ -139,7 +139,7 @@ func chunkError(ctx context.Context, number uint64, err error) error {
 			kind = cause
 		}
 	}
-	return fmt.Errorf("%w: chunk %d of the restore could not be committed within %s; nothing was changed",
+	return fmt.Errorf("%w: restore chunk %d could not be committed within %s; nothing was changed",
 		kind, number, stepRetryTimeout)
 }
 
@@ -154,7 +154,7 @@ func (propose Propose) abort(ctx context.Context, id string, failure error) (Res
 	case err == nil && result.Restored:
 		return result, nil
 	case err == nil && fault.IsUnknown(failure):
-		failure = fmt.Errorf("%w: the restore could not be committed within %s; nothing was changed",
+		failure = fmt.Errorf("%w: restore could not be committed within %s; nothing was changed",
 			fault.ErrTimeout, stepRetryTimeout)
 	}
 	return Result{}, failure
@@ -183,7 +183,7 @@ func (m *Machine) AbortStalledRestores(ctx context.Context, proposeAsLeader Prop
 		result, err := proposeAsLeader(limited, restoreStep{id: staging.ID(), kind: stepAbort})
 		cancel()
 		if err == nil && !result.Restored {
-			log.Warn("the restore of a snapshot has stalled and was aborted; nothing was changed",
+			log.Warn("aborted stalled snapshot restore, state is unchanged",
 				"chunks", len(staging.Chunks()))
 		}
 	}

@@ -92,7 +92,7 @@ func (r RolloutChange) change(s rolloutService) error {
 // disabled, and otherwise [registry.ErrRolloutNotFound].
 func FindRollout(service string, policy *registry.Policy, version string) (*registry.Rollout, error) {
 	if policy.RolloutDuration() == 0 {
-		const format = "%w: automatic rollouts are disabled for %s; 'muster rollout enable %[2]s' enables them"
+		const format = "%w: automatic rollouts are disabled for %s; enable them with 'muster rollout enable %[2]s'"
 		return nil, fmt.Errorf(format, registry.ErrPolicyNotFound, service)
 	}
 	record, metadata := policy.Rollouts.Latest(), "'version'"
@@ -100,7 +100,7 @@ func FindRollout(service string, policy *registry.Policy, version string) (*regi
 		record, metadata = policy.Rollouts.Find(version), "version="+version
 	}
 	if record == nil { // A healthy instance would have started a rollout.
-		const format = "%w: %s has no healthy instance with the metadata %s"
+		const format = "%w: %s has no healthy instance with metadata %s"
 		return nil, fmt.Errorf(format, registry.ErrRolloutNotFound, service, metadata)
 	}
 	return record, nil
@@ -131,7 +131,7 @@ func (DecideRollout) Idempotent() bool { return false }
 func (d DecideRollout) Validate() error {
 	switch {
 	case !slices.Contains(registry.RolloutStates(), d.State):
-		return &registry.InvalidError{Field: "state", Reason: "is unknown"}
+		return &registry.InvalidError{Field: "state", Reason: "unknown rollout state"}
 	case d.State == registry.RolloutRunning:
 		return nil
 	}
@@ -160,7 +160,8 @@ func (d DecideRollout) apply(t *txn) (Result, error) {
 	s := t.rolloutsOf(d.Service, codec.Client{})
 	switch canary := s.rollouts().Running(); {
 	case canary == nil || canary.ID != d.ID:
-		return Result{}, fmt.Errorf("%w: this rollout of %q has ended", registry.ErrPreconditionFailed, d.Service)
+		return Result{}, fmt.Errorf("%w: this rollout of %q has already ended",
+			registry.ErrPreconditionFailed, d.Service)
 	case d.State == registry.RolloutRunning:
 		s.endFirstStep()
 	default:

@@ -144,8 +144,8 @@ func (s rolloutService) abort(version string) error {
 	isServing := others[version].Healthy > 0
 	delete(others, version)
 	if isServing && others.Baseline(s.rollouts()).Healthy == 0 {
-		return fmt.Errorf("%w: no other accepted version of %s is healthy, so nothing could take the calls of %s; "+
-			"deploy one first", fault.ErrConflict, s.name, version)
+		return fmt.Errorf("%w: no other accepted version of %s is healthy, so traffic to %s would have nowhere to "+
+			"go; deploy one first", fault.ErrConflict, s.name, version)
 	}
 	if isServing && s.rollouts().InBaseline(version) {
 		s.endFirstStep() // as if its instances had left
@@ -159,10 +159,11 @@ func (s rolloutService) retry(version string) error {
 	startsNow := s.versions()[version].Healthy > 0
 	switch canary := s.rollouts().Running(); {
 	case !s.rollouts().IsRejected(version):
-		return fmt.Errorf("%w: %s %s is accepted, and only a rejected version can be retried",
+		return fmt.Errorf("%w: %s %s has been accepted; only rejected versions can be retried",
 			fault.ErrConflict, s.name, version)
 	case startsNow && canary != nil:
-		return fmt.Errorf("%w: a retry would supersede the rollout of %s %s; wait for its verdict, or abort it first",
+		return fmt.Errorf("%w: retrying would supersede the ongoing rollout of %s %s; "+
+			"wait for that rollout to finish, or abort it first",
 			fault.ErrConflict, s.name, canary.Version)
 	}
 	isRetried := func(r registry.Rollout) bool { return r.Version == version }

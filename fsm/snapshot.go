@@ -41,7 +41,7 @@ type snapshotHeader struct {
 // errReplaying means that the state, which was loaded from a checkpoint, is newer than the last
 // entry from Raft. Raft gives a snapshot the index of that entry, which would not match the
 // content.
-var errReplaying = errors.New("no snapshot while the log is replayed up to the checkpoint")
+var errReplaying = errors.New("cannot take a snapshot until the log has been replayed up to the checkpoint")
 
 // Snapshot implements [raft.FSM]. It returns immediately; Persist writes the snapshot while further
 // entries are applied.
@@ -70,7 +70,7 @@ func (s *snapshot) Persist(sink raft.SnapshotSink) error {
 		err = s.healthy() // The state may have been found corrupted in the meantime.
 	}
 	if err != nil {
-		return errors.Join(fmt.Errorf("write a snapshot: %w", err), sink.Cancel())
+		return errors.Join(fmt.Errorf("write snapshot: %w", err), sink.Cancel())
 	}
 	return sink.Close()
 }
@@ -85,14 +85,14 @@ func (m *Machine) Restore(from io.ReadCloser) error {
 	next, _, err := readSnapshot(from, m.current.Load().Loader())
 	if err == nil && next.Commands > CommandVersion {
 		// The instances in the snapshot may have fields that this binary would ignore.
-		err = fmt.Errorf("it needs command version %d, and this binary has %d: use a newer muster",
+		err = fmt.Errorf("snapshot requires command version %d, but this binary only supports %d; upgrade Muster",
 			next.Commands, CommandVersion)
 	}
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err != nil {
-		err = fmt.Errorf("restore a snapshot: %w", err)
+		err = fmt.Errorf("restore snapshot: %w", err)
 		m.fail(err)
 		return err
 	}
@@ -154,7 +154,7 @@ func readSnapshot(from io.Reader, loader *store.Loader) (store.State, snapshotHe
 			state, err := loader.Finish(r.header.Header)
 			return state, r.header, err
 		case errors.Is(err, io.EOF):
-			err = errors.New("the trailer is missing")
+			err = errors.New("missing snapshot trailer")
 		case err == nil:
 			err = r.read(record)
 		}
@@ -174,9 +174,9 @@ type snapshotReader struct {
 func (r *snapshotReader) read(record []byte) error {
 	switch {
 	case r.complete:
-		return errors.New("there are records after the trailer")
+		return errors.New("unexpected records after the snapshot trailer")
 	case len(record) == 0:
-		return errors.New("a record is empty")
+		return errors.New("empty record")
 	}
 
 	kind := record[0]
@@ -184,13 +184,13 @@ func (r *snapshotReader) read(record []byte) error {
 	isHeader := kind == kindHeader
 	isFirst := r.header.Format == 0
 	if isHeader != isFirst {
-		return errors.New("there must be exactly one header at the start")
+		return errors.New("snapshot must begin with exactly one header")
 	}
 
 	if kind == kindTrailer {
 		r.complete = bytes.Equal(body, r.sum.Sum(nil))
 		if !r.complete {
-			return errors.New("the SHA-256 does not match the content")
+			return errors.New("SHA-256 checksum mismatch")
 		}
 		return nil
 	}
@@ -201,18 +201,18 @@ func (r *snapshotReader) read(record []byte) error {
 	}
 	key, n := protowire.ConsumeBytes(body)
 	if len(key) == 0 {
-		return errors.New("a record has no key")
+		return errors.New("record has no key")
 	}
 	return r.loader.Add(kind, key, body[n:])
 }
 
 func (r *snapshotReader) readHeader(body []byte) error {
 	if err := json.Unmarshal(body, &r.header); err != nil {
-		return fmt.Errorf("read the header: %w", err)
+		return fmt.Errorf("read header: %w", err)
 	}
 	if r.header.Format != snapshotFormat {
-		return fmt.Errorf("the snapshot has format %d, but this binary reads format %d only: "+
-			"use the muster that wrote the snapshot, or a newer one", r.header.Format, snapshotFormat)
+		return fmt.Errorf("snapshot uses format %d, but this binary only supports format %d; "+
+			"use the Muster version that wrote the snapshot, or a newer one", r.header.Format, snapshotFormat)
 	}
 	return nil
 }

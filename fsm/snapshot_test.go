@@ -45,7 +45,7 @@ func TestSnapshotWithNewerCommandsIsRefused(t *testing.T) {
 	state.Commands = CommandVersion + 1
 	m := newMachine()
 	err := m.Restore(io.NopCloser(bytes.NewReader(backupOf(t, NewMachine(state, m.clusterID)))))
-	if err == nil || !strings.Contains(err.Error(), "newer muster") || m.Healthy() == nil {
+	if err == nil || !strings.Contains(err.Error(), "upgrade Muster") || m.Healthy() == nil {
 		t.Errorf("got %v, want a failed machine that asks for a newer muster", err)
 	}
 }
@@ -98,7 +98,7 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 	transition := payloadsOf(t, stateBytes(t, populated(t, 1, 1)))[3:]
 	misplaced := record('I', "a\x00i", string(codec.AppendInstance(nil, &registry.Instance{Service: "b", ID: "i"})))
 	join := slices.Concat[[][]byte]
-	const wrongHash = "the state hash in the header does not match"
+	const wrongHash = "state hash in the header does not match"
 	for name, c := range map[string]struct {
 		payloads [][]byte
 		words    string
@@ -106,32 +106,32 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 		"nothing wrong":          {good, ""},
 		"the header is missing":  {good[1:], "exactly one header"},
 		"the header comes twice": {join(header, good), "exactly one header"},
-		"a newer format":         {join(headerWith(`"format":1`, `"format":2`), good[1:]), "has format 2"},
+		"a newer format":         {join(headerWith(`"format":1`, `"format":2`), good[1:]), "uses format 2"},
 		"an instance is missing": {
 			join(headerWith(`"instances":12`, `"instances":11`), good[2:]), wrongHash,
 		},
-		"and not counted": {join(header, good[2:]), "11 instances instead of 12"},
+		"and not counted": {join(header, good[2:]), "11 instances, expected 12"},
 		"an instance comes twice": {
-			join(good[:2], good[1:]), `i0" of table instances comes after "service-00000\x00i0"`,
+			join(good[:2], good[1:]), `i0" in table instances follows "service-00000\x00i0"`,
 		},
-		"instances in the wrong order":      {join(header, instances[10:], instances[:10], services), "comes after"},
-		"services in the wrong order":       {join(header, instances, services[1:], services[:1]), "but no record"},
-		"tables in the wrong order":         {join(header, transition, good[1:]), "comes after"},
-		"a service comes twice":             {join(good, services[1:]), "comes after"},
-		"a service is missing":              {good[:len(good)-1], "but no record"},
+		"instances in the wrong order":      {join(header, instances[10:], instances[:10], services), "out of order"},
+		"services in the wrong order":       {join(header, instances, services[1:], services[:1]), "no service record"},
+		"tables in the wrong order":         {join(header, transition, good[1:]), "out of order"},
+		"a service comes twice":             {join(good, services[1:]), "out of order"},
+		"a service is missing":              {good[:len(good)-1], "no service record"},
 		"a service has no instance":         {join(good, service("z")), `"z" has no instance`},
 		"one in the middle has none":        {join(header, instances, service("a"), services), `"a" has no instance`},
-		"an instance among those of others": {join(header, misplaced, good[1:]), "is misplaced"},
+		"an instance among those of others": {join(header, misplaced, good[1:]), "wrong key"},
 		"a chunk of no restore": {
-			join(good, record('C', "staged/0000/", "chunk")), "belongs to no restore",
+			join(good, record('C', "staged/0000/", "chunk")), "does not belong to any restore",
 		},
 		"a chunk not in the hash":      {join(good, record('C', "staged/0000/r", "chunk")), wrongHash},
 		"a restore not in the hash":    {join(good, record('C', "last", `{"id":"r"}`)), wrongHash},
-		"half a transition":            {join(good, record('X', "1234567", "")), "has no number"},
+		"half a transition":            {join(good, record('X', "1234567", "")), "sequence number"},
 		"a transition not in the hash": {join(good, transition), wrongHash},
-		"an unknown kind":              {join(good, record('?', "key", "")), "unknown kind"},
+		"an unknown kind":              {join(good, record('?', "key", "")), "unknown record kind"},
 		"a key that is cut off":        {join(good, [][]byte{{'X', 8}}), "has no key"},
-		"an empty record":              {join(good, [][]byte{{}}), "a record is empty"},
+		"an empty record":              {join(good, [][]byte{{}}), "empty record"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, _, err := readSnapshot(bytes.NewReader(restream(t, c.payloads...)), store.NewState().Loader())
@@ -148,7 +148,7 @@ func TestReadSnapshotRejectsRecordsAfterTrailer(t *testing.T) {
 	empty := restream(t)
 	trailer := whole[len(before)-len(empty):] // both trailers are as long
 	if _, err := Inspect(bytes.NewReader(append(bytes.Clone(whole), trailer...))); err == nil ||
-		!strings.Contains(err.Error(), "after the trailer") {
+		!strings.Contains(err.Error(), "after the snapshot trailer") {
 		t.Errorf("a second trailer: error %v; want one about records after the trailer", err)
 	}
 }

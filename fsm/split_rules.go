@@ -16,12 +16,13 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 	}
 	switch {
 	case next.RolloutDuration() > 0 && old.RolloutDuration() > 0:
-		return fmt.Errorf("%w: %s has automatic rollouts, so it can't have a split; take a version out with "+
-			"'muster rollout abort %[2]s VERSION', or run 'muster rollout disable %[2]s' first",
+		return fmt.Errorf("%w: cannot set a split for %s while automatic rollouts are enabled; "+
+			"stop traffic to a version with 'muster rollout abort %[2]s VERSION', "+
+			"or run 'muster rollout disable %[2]s' first",
 			fault.ErrConflict, next.Service)
 	case next.RolloutDuration() > 0:
-		return fmt.Errorf("%w: %s can't have both automatic rollouts and the split %s; stop the versions that "+
-			"must get no calls, and run 'muster split %[2]s --clear' first",
+		return fmt.Errorf("%w: %s cannot use automatic rollouts while it has a split (%s); "+
+			"first stop any versions that must not receive traffic, then clear the split",
 			fault.ErrConflict, next.Service, next.Split)
 	}
 
@@ -40,9 +41,8 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 	}
 	advice := "start another version first"
 	if len(running) > 1 {
-		advice = fmt.Sprintf("to move the calls to the others, run 'muster split %s --clear %s=0'",
-			next.Service, running[live])
+		advice = fmt.Sprintf("to shift traffic to the other versions, replace the split with %s=0", running[live])
 	}
-	return fmt.Errorf("%w: the split %s would leave every running version of %s at 0; %s",
+	return fmt.Errorf("%w: split %s would leave every running version of %s without traffic; %s",
 		fault.ErrConflict, next.Split, next.Service, advice)
 }

@@ -50,7 +50,7 @@ func (c createToken) apply(t *txn) (Result, error) {
 		tokens = tokens.Remove(func(token *auth.Token) bool { return token != c.token && token.Expired(now) })
 	}
 	if tokens.Len() > store.MaxTokens {
-		return Result{}, fmt.Errorf("%w: the cluster has %d tokens, which is the limit; revoke some",
+		return Result{}, fmt.Errorf("%w: cluster has reached the limit of %d tokens; revoke unused tokens first",
 			fault.ErrConflict, store.MaxTokens)
 	}
 	store.Set(&t.state, tokens)
@@ -73,7 +73,7 @@ func decodeRevokeToken(b []byte) (Command, error) { return revokeToken(b), nil }
 // Validate does not repeat the ID in its error: the user may have given the secret instead.
 func (r revokeToken) Validate() error {
 	if !auth.ValidID(string(r)) {
-		const reason = "must be the 16 hexadecimal digits that 'muster token list' shows"
+		const reason = "must be 16 hexadecimal digits, as shown by 'muster token list'"
 		return &registry.InvalidError{Field: "id", Reason: reason}
 	}
 	return nil

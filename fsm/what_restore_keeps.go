@@ -50,8 +50,8 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 		readers = append(readers, bytes.NewReader(chunk))
 	}
 	if !bytes.Equal(sum.Sum(nil), checksum) {
-		const format = "%w: the staged snapshot has another checksum than the one that was sent; " +
-			"nothing was changed, try again"
+		const format = "%w: checksum of the staged snapshot does not match the upload; " +
+			"nothing was changed, so try again"
 		return store.State{}, fmt.Errorf(format, fault.ErrConflict)
 	}
 
@@ -65,7 +65,7 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 	}
 	backup, _, err := readSnapshot(io.MultiReader(readers...), loader)
 	if err != nil {
-		return backup, fmt.Errorf("%w: can't read the staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
+		return backup, fmt.Errorf("%w: cannot read staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
 	}
 
 	// Drop a maintenance that is retained for a registered instance. The deregistration of that
@@ -162,13 +162,13 @@ func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
 	onlySnapshotHasTokens := present.Len() == 0 && saved.Len() > 0
 	switch {
 	case c == NoTokenChoice && onlySnapshotHasTokens:
-		const format = "%w: this cluster has no tokens, and the snapshot has %d, which may have been revoked since; " +
-			"choose with --tokens or the parameter tokens: 'restore' takes them, 'keep' stays without; " +
-			"nothing was changed"
+		const format = "%w: this cluster has no tokens, but the snapshot contains %d that may since have been " +
+			"revoked; set the tokens parameter to 'restore' to import them or to 'keep' to leave the cluster without " +
+			"tokens; nothing was changed"
 		return present, fmt.Errorf(format, fault.ErrConflict, saved.Len())
 	case c == RestoreTokens && present.Len() > 0:
-		const format = "%w: a restore never replaces the %d tokens that this cluster has; " +
-			"revoke them first, or keep them; nothing was changed"
+		const format = "%w: a restore cannot replace this cluster's %d existing tokens; " +
+			"either keep them or revoke them first; nothing was changed"
 		return present, fmt.Errorf(format, fault.ErrConflict, present.Len())
 	case c == RestoreTokens:
 		return saved, nil

@@ -62,7 +62,7 @@ const maxKeyBytes = 256
 
 func validateKey(key string) error {
 	if len(key) > maxKeyBytes {
-		return &registry.InvalidError{Field: "key", Reason: fmt.Sprintf("must have at most %d bytes", maxKeyBytes)}
+		return &registry.InvalidError{Field: "key", Reason: fmt.Sprintf("must be at most %d bytes long", maxKeyBytes)}
 	}
 	return nil
 }
@@ -88,7 +88,7 @@ func (w Write) Validate() error {
 	return w.By.Validate()
 }
 
-var errTermOver = fmt.Errorf("%w any more: the term of this decision is over", fault.ErrNoLeader)
+var errTermOver = fmt.Errorf("%w: the term in which this decision was made has ended", fault.ErrNoLeader)
 
 func (w Write) apply(t *txn) (Result, error) {
 	if w.Term != 0 && w.Term != t.entry.term {

@@ -1,8 +1,9 @@
-// Package health checks the instances of an in-memory registry.
+// Package health runs health checks for the instances in an in-memory registry.
 //
-// [Checker] is for use within one process. The nodes of a cluster share their checks with package
-// health/check instead. Package health/probe checks a single instance, and package health/lease
-// holds the leases of instances that send heartbeats.
+// [Checker] is intended for use within a single process. The nodes of a cluster use package
+// health/check instead, which distributes the checks among them. Package health/probe runs a single
+// check against one instance, and package health/lease manages the leases of instances that send
+// heartbeats.
 package health
 
 import (
@@ -22,23 +23,24 @@ import (
 // instances each time.
 const updateInterval = 10 * time.Millisecond
 
-// Checker checks the instances of an in-memory registry and reports their health to the registry.
+// Checker runs health checks for the instances in an in-memory registry and reports the results to
+// that registry.
 type Checker struct {
 	registry *registry.Registry
 	check    registry.Check
 	running  atomic.Bool
 }
 
-// New returns a checker for a registry. It runs the checks that an instance defines. For an
-// instance without checks it sends GET /health to the instance's address at each interval, and
-// expects a status code from 200 to 299 within the timeout.
+// New returns a Checker that runs the checks defined by each instance in reg. Instances that define
+// no checks are given a default check, which sends GET /health to the instance once per interval
+// and expects a 2xx response within the timeout.
 //
-// The first result decides. Later, three failures in a row make an instance unhealthy, and one
-// success makes it healthy. If a user has reported an instance as unhealthy or unknown, no result
-// overrides that report; see [registry.Registry.ReportHealth].
+// The first result sets the initial status. After that, three consecutive failures mark an instance
+// as unhealthy, and a single success marks it as healthy. Check results never override a manual
+// report that an instance is unhealthy or unknown; see [registry.Registry.ReportHealth].
 //
-// An interval of 0 or less means 10 s, a timeout of 0 or less means 2 s.
-// The timeout is at most the interval.
+// If interval or timeout is zero or negative, it defaults to 10 s or 2 s, respectively. The timeout
+// is capped at the interval.
 func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 	template := registry.Instance{Checks: []registry.Check{{
 		Type:     registry.CheckHTTP,
@@ -51,14 +53,14 @@ func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 	return &Checker{registry: reg, check: c}
 }
 
-// Start runs the checks until ctx ends, and then returns nil.
-// It returns an error if the checker is already running.
+// Start runs the checks, blocking until ctx is done, and then returns nil. It returns an error if
+// the checker is already running.
 //
-// Checks may use loopback and private addresses, but no link-local ones. A check of a forbidden
-// address is unknown.
+// Checks may connect to loopback and private addresses, but not to link-local addresses. A check
+// that targets a forbidden address has the status [registry.Unknown].
 func (c *Checker) Start(ctx context.Context) error {
 	if c.running.Swap(true) {
-		return errors.New("the checker is already running")
+		return errors.New("checker is already running")
 	}
 	defer c.running.Store(false)
 

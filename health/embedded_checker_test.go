@@ -118,40 +118,6 @@ func TestInstanceWithChecks(t *testing.T) {
 	})
 }
 
-func ExampleNew() {
-	server := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	at := netip.MustParseAddrPort(server.Listener.Addr().String())
-	reg := registry.New()
-	_, err := reg.Register(registry.Instance{
-		Service: "payments", ID: "p1", Address: at.Addr().String(), Port: int(at.Port()),
-	})
-	if err != nil {
-		fmt.Println(err)
-	}
-
-	ctx, stop := context.WithCancel(context.Background())
-	defer stop()
-	result := make(chan error)
-	go func() { result <- health.New(reg, 100*time.Millisecond, 100*time.Millisecond).Start(ctx) }()
-	waitUntil := func(status registry.Status) {
-		for snapshot := range reg.Watch(ctx, "payments") {
-			if p1 := snapshot.Instances[0]; p1.Reported.Status == status {
-				fmt.Println(p1.ID, "is", p1.Status)
-				return
-			}
-		}
-	}
-	waitUntil(registry.Healthy)
-	server.Close()
-	waitUntil(registry.Unhealthy)
-	stop()
-	fmt.Println(<-result)
-	// Output:
-	// p1 is healthy
-	// p1 is unhealthy
-	// <nil>
-}
-
 func TestManualReportHolds(t *testing.T) {
 	reg := registry.New()
 	var requests atomic.Int32

@@ -44,7 +44,7 @@ func (p *params) minIndex() node.Consistency {
 	if wait, ok := p.duration(api.ParamWait); ok {
 		c.Wait = wait
 		if !hasIndex {
-			p.fail(api.ParamWait, "is the time to wait for %s, which is missing", api.ParamMinIndex)
+			p.fail(api.ParamWait, "can only be used together with %s", api.ParamMinIndex)
 		}
 	}
 	return c

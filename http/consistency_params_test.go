@@ -122,7 +122,7 @@ func TestMinIndex(t *testing.T) {
 			"min_index=9&cluster=01CLUSTER": 5 * time.Second,
 		} {
 			start := time.Now()
-			f.get("/v1/services?"+query).wantProblem(api.CodeIndexNotReached, "index 1,", "but not 9")
+			f.get("/v1/services?"+query).wantProblem(api.CodeIndexNotReached, "at index 1 ", "index 9")
 			wantDuration(t, start, timeout)
 		}
 	})
@@ -319,7 +319,7 @@ func TestLongPollEndsWhenServerStops(t *testing.T) {
 		start := time.Now()
 		go func() { _ = n.server.Shutdown(t.Context()) }()
 		for range 2 {
-			(<-results).wantProblem(api.CodeNotReady, "stopping")
+			(<-results).wantProblem(api.CodeNotReady, "shutting down")
 		}
 		wantDuration(t, start, 0)
 	})

@@ -16,18 +16,18 @@ const headerDashboard = "Muster-Dashboard"
 // Over plain HTTP, browsers send no Sec-Fetch-Site, and net/http compares Origin with Host. That
 // would refuse the dashboard behind a proxy that replaces Host, as nginx and Apache do by default.
 func (h *handler) checkOrigin(r *nethttp.Request) error {
-	const rule = "browsers may write only from pages of this node"
+	const rule = "browsers may only send writes from pages served by this node"
 	switch {
 	case h.origins.Check(r) == nil:
 		return nil
 	case r.Header.Get("Sec-Fetch-Site") != "":
-		return api.NewProblem(api.CodeForbidden, "a page of another site sent the request: "+rule)
+		return api.NewProblem(api.CodeForbidden, "cross-site request rejected: "+rule)
 	case r.Header.Get(headerDashboard) != "":
 		return nil
 	default:
 		return api.NewProblem(api.CodeForbidden, fmt.Sprintf(
-			"Origin %q does not match Host %q: %s; "+
-				"a proxy in front of the node must pass on the header Host, with its port",
+			"Origin %q does not match Host %q: %s; a proxy in front of the node must forward the Host header, "+
+				"including the port",
 			r.Header.Get("Origin"), r.Host, rule))
 	}
 }

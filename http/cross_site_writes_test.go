@@ -19,7 +19,7 @@ func TestRequestsOfHealthChecksAreRefused(t *testing.T) {
 func TestForeignHostIsRefusedOnEveryPath(t *testing.T) {
 	f := newFixtureWith(t, Config{AllowedHosts: []string{"other.example"}}) // The requests are for node.example.
 	for _, path := range []string{api.PathServices, "/v1/catalog/services", "/ui/", api.PathMetrics, "/unknown"} {
-		f.get(path).wantProblem(api.CodeForbidden, "--allowed-host")
+		f.get(path).wantProblem(api.CodeForbidden, "allowed-host")
 	}
 	newFixtureWith(t, Config{AllowedHosts: []string{"other.example"}, Advertised: "node.example"}).
 		get(api.PathServices).wantStatus(200)

@@ -1,13 +1,13 @@
-// Package http serves the HTTP API of a node: JSON requests and responses, watch streams, probes,
+// Package http serves a node's HTTP API: JSON requests and responses, watch streams, probes,
 // metrics and the dashboard.
 //
-// The package only translates: it decodes requests strictly, limits their size and time, and calls
-// package node, which decides.
+// It is a thin protocol layer. It decodes requests strictly, enforces size limits and timeouts, and
+// delegates everything else to package node.
 //
-// routes.go lists all routes, and middleware.go has the steps that every request passes before its
-// handler. A handler returns an error if it fails, and the error becomes a problem document.
-// consul_handler.go passes the requests for Consul's API to package http/consul. Package api has
-// the names and types that the server shares with clients.
+// Routes are listed in routes.go, and the middleware that runs before every handler is in
+// middleware.go. An error returned by a handler is sent to the client as a problem document. Consul
+// API requests are dispatched to package http/consul in consul_handler.go. Names and types shared
+// with clients are defined in package api.
 //
 // This package is part of the Muster server. It is not a stable API.
 package http

@@ -144,7 +144,7 @@ func TestFieldNamesAreExactOnAllRoutes(t *testing.T) {
 			for _, other := range []string{strings.ToUpper(name), strings.ReplaceAll(name, "s", "ſ")} {
 				if body := write.body[:at[2]] + other + write.body[at[3]:]; other != name {
 					f.call(write.method, write.target, body).
-						wantProblem(api.CodeInvalidRequest, other+": is not a known field")
+						wantProblem(api.CodeInvalidRequest, other+": unknown field")
 				}
 			}
 		}

@@ -85,14 +85,14 @@ func (w *response) readBody(r *nethttp.Request) ([]byte, error) {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		w.slowClient = true
-		return nil, fmt.Errorf("%w: limit slow_client: the body did not arrive within %s",
+		return nil, fmt.Errorf("%w (limit slow_client): request body was not received within %s",
 			fault.ErrTimeout, requestTimeout)
 	case err != nil:
-		return nil, invalid("body", "ended after %d bytes: %v", len(body), err)
+		return nil, invalid("body", "read failed after %d bytes: %v", len(body), err)
 	case len(bytes.TrimSpace(body)) == 0:
-		return nil, invalid("body", "is empty, but must be a JSON object")
+		return nil, invalid("body", "must be a JSON object, but is empty")
 	case !utf8.Valid(body):
-		return nil, invalid("body", "is not valid UTF-8")
+		return nil, invalid("body", "must be valid UTF-8")
 	}
 	return body, nil
 }

@@ -113,7 +113,7 @@ func (h *handler) handlePanic(w *response, r *nethttp.Request) {
 	if err, ok := cause.(error); ok && errors.Is(err, nethttp.ErrAbortHandler) {
 		panic(cause)
 	}
-	h.log.LogAttrs(w.caller.LogContext(), slog.LevelError, "panic in a request",
+	h.log.LogAttrs(w.caller.LogContext(), slog.LevelError, "panic while serving request",
 		slog.String("route", w.route), slog.String("path", loggedPath(r)),
 		slog.Any("panic", cause), slog.String("stack", string(debug.Stack())))
 	if w.status != 0 {
@@ -169,7 +169,7 @@ func (h *handler) checkRequest(w *response, r *nethttp.Request, maxBody int64) e
 }
 
 func tooLarge(limit int64) error {
-	return api.NewProblem(api.CodeTooLarge, fmt.Sprintf("the body is larger than the limit of %d KiB", limit>>10))
+	return api.NewProblem(api.CodeTooLarge, fmt.Sprintf("request body exceeds the limit of %d KiB", limit>>10))
 }
 
 // checkSender refuses requests of health checks, and of web pages that use DNS rebinding. A health
@@ -179,7 +179,7 @@ func tooLarge(limit int64) error {
 func (h *handler) checkSender(r *nethttp.Request) error {
 	if r.Header[api.HeaderCheck] != nil {
 		return api.NewProblem(api.CodeForbidden,
-			"health checks must not call the API of Muster; use a check of type tcp")
+			"health checks must not call the Muster API; use a tcp check instead")
 	}
 	err := allowedhost.Check(r, h.config.AllowedHosts)
 	if err != nil && !strings.EqualFold(r.Host, h.config.Advertised) {

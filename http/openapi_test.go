@@ -127,7 +127,7 @@ func TestOpenAPIHasTheQueryParameters(t *testing.T) {
 			for _, name := range names {
 				detail := f.call(strings.ToUpper(method), url+"?zzz=1&"+name+"=1", "").
 					wantProblem(api.CodeInvalidRequest).Detail
-				if !strings.Contains(detail, "is not a parameter") || strings.Contains(detail, "zzz") {
+				if !strings.Contains(detail, "unknown parameter") || strings.Contains(detail, "zzz") {
 					accepted = append(accepted, strings.TrimSuffix(name, "."))
 				}
 			}

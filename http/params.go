@@ -35,14 +35,14 @@ func newParams(r *nethttp.Request) *params {
 	}
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return &params{firstErr: invalid("query", "can't be parsed: %v", err)}
+		return &params{firstErr: invalid("query", "cannot be parsed: %v", err)}
 	}
 	return &params{rest: values}
 }
 
 func (p *params) err() error {
 	if p.firstErr == nil && len(p.rest) > 0 {
-		p.fail(slices.Min(slices.Collect(maps.Keys(p.rest))), "is not a parameter of this request")
+		p.fail(slices.Min(slices.Collect(maps.Keys(p.rest))), "unknown parameter for this endpoint")
 	}
 	return p.firstErr
 }
@@ -73,7 +73,7 @@ func (p *params) text(name string) (string, bool) {
 		return "", false
 	}
 	if len(values) > 1 {
-		p.fail(name, "is given %d times, but only one value is allowed", len(values))
+		p.fail(name, "specified %d times, but only one value is allowed", len(values))
 	}
 	return values[0], p.firstErr == nil
 }
@@ -83,7 +83,7 @@ func (p *params) list(name string) []string {
 	values := p.rest[name]
 	delete(p.rest, name)
 	if slices.Contains(values, "") {
-		p.fail(name, "is empty; omit it if you don't need it")
+		p.fail(name, "must not be empty; omit it if it is not needed")
 	}
 	return values
 }
@@ -100,9 +100,9 @@ func (p *params) pairs(prefix string) map[string]string {
 		delete(p.rest, name)
 		switch {
 		case key == "":
-			p.fail(name, "needs a key: %sKEY=VALUE", prefix)
+			p.fail(name, "missing key; use %sKEY=VALUE", prefix)
 		case len(values) > 1:
-			p.fail(name, "is given %d times, but only one value is allowed", len(values))
+			p.fail(name, "specified %d times, but only one value is allowed", len(values))
 		}
 		if pairs == nil {
 			pairs = make(map[string]string)
@@ -119,7 +119,7 @@ func (p *params) index(name string) (uint64, bool) {
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		p.fail(name, "must be a whole number, not %q", text)
+		p.fail(name, "must be a non-negative integer, not %q", text)
 	}
 	return n, err == nil
 }
@@ -151,7 +151,7 @@ func (p *params) duration(name string) (time.Duration, bool) {
 func (p *params) drain() time.Duration {
 	timeout, ok := p.duration(api.ParamDrain)
 	if ok && timeout == 0 {
-		p.fail(api.ParamDrain, "must be more than 0s")
+		p.fail(api.ParamDrain, "must be greater than 0s")
 	}
 	return timeout
 }
@@ -190,7 +190,8 @@ func (p *params) time(name string) time.Time {
 	at, err := time.Parse(time.RFC3339, strings.Replace(text, " ", "+", 1))
 	if err != nil {
 		p.fail(name,
-			`must be a time such as "2026-09-21T02:50:00Z" or a duration before now such as "2h", not %q`, text)
+			`must be a timestamp such as "2026-09-21T02:50:00Z" or a duration such as "2h" (meaning 2h ago), not %q`,
+			text)
 	}
 	return at
 }
@@ -199,7 +200,7 @@ func (p *params) period() (since, until time.Time) {
 	since = p.time(api.ParamSince)
 	until = p.time(api.ParamUntil)
 	if !until.IsZero() && until.Before(since) {
-		p.fail(api.ParamUntil, "is before %s", api.ParamSince)
+		p.fail(api.ParamUntil, "must not be earlier than %s", api.ParamSince)
 	}
 	return since, until
 }
@@ -256,8 +257,8 @@ func pathName(r *nethttp.Request, variable string) (string, error) {
 	name, err := url.PathUnescape(raw)
 	if err != nil || !registry.ValidName(name) {
 		return "", invalid(variable,
-			`must be 1 to %d characters of "A-Z a-z 0-9 . _ : - /", not starting with a dot, `+
-				`with "/" encoded as %%2F; not %q`,
+			`must be 1 to %d characters from "A-Z a-z 0-9 . _ : - /" and must not start with a dot `+
+				`(encode "/" as %%2F), got %q`,
 			registry.MaxNameBytes, raw)
 	}
 	return name, nil

@@ -22,11 +22,11 @@ func TestInvalidPolicyChangesNothing(t *testing.T) {
 	for body, words := range map[string]string{
 		`{"split": {"2": null}}`:          "split.2: must be a number, not null",
 		`{"split": {"2": "5"}}`:           "split.2: must be a number",
-		`{"split": {"2": 5, "2": 6}}`:     "twice",
+		`{"split": {"2": 5, "2": 6}}`:     "duplicate key",
 		`{"split": {"2": 60, "3": 40.5}}`: "at most 100 percent, not 100.5",
-		`{"timeout": 5}`:                  "timeout: a duration must be a string",
+		`{"timeout": 5}`:                  "timeout: invalid duration 5",
 		`{"timeout": "0s"}`:               "timeout: must not be 0s",
-		`{"routes": [{"path": "/"}]}`:     "routes[0].path: is not a known field",
+		`{"routes": [{"path": "/"}]}`:     "routes[0].path: unknown field",
 		`{"service": "orders"}`:           "in the path",
 	} {
 		f.call("PUT", policyPath, body).wantFailedWrite(api.CodeInvalidRequest, api.NotApplied, words)

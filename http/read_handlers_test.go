@@ -200,9 +200,9 @@ func TestHistory(t *testing.T) {
 			transition(4, later, "stopped sending heartbeats (no heartbeat for 3s)",
 				`"from":"healthy","to":"unhealthy","rule":"lease_expired",`+
 					`"seen_by":["n2"],"period":"3s","since":"heartbeat"`),
-			transition(3, later, "turned healthy (http)",
+			transition(3, later, "became healthy (http)",
 				`"from":"unhealthy","to":"healthy","rule":"reported","check":"http"`),
-			transition(2, later, "turned unhealthy (http: refused)",
+			transition(2, later, "became unhealthy (http: refused)",
 				`"from":"unknown","to":"unhealthy","rule":"reported","check":"http","output":"refused"`),
 			transition(1, "00", "started", `"from":"absent","to":"unknown","rule":"registered"`),
 		}

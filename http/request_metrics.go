@@ -26,24 +26,24 @@ func newMetrics(registerer prometheus.Registerer) (*metrics, error) {
 	m := &metrics{
 		requests: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "muster_http_requests_total",
-			Help: "Requests by route, method and status code.",
+			Help: "Total number of HTTP requests by route, method and status code.",
 		}, []string{"route", "method", "code"}),
 		duration: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name:    "muster_http_request_duration_seconds",
-			Help:    "Duration of requests by route and method, without watches, long polls and drains.",
+			Help:    "Duration of HTTP requests by route and method, excluding watches, long polls and drains.",
 			Buckets: []float64{.0001, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 5, 15, 60},
 		}, []string{"route", "method"}),
 		inFlight: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "muster_http_requests_in_flight",
-			Help: "Requests in progress.",
+			Help: "Number of HTTP requests currently being served.",
 		}),
 		streams: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "muster_watch_streams",
-			Help: "Open watch streams.",
+			Help: "Number of open watch streams.",
 		}),
 		events: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "muster_watch_events_total",
-			Help: "Events sent to watches, by type.",
+			Help: "Total number of events sent on watch streams, by type.",
 		}, []string{"event"}),
 	}
 	// Export this counter as 0, because Prometheus sees the first of these rare events only as an

@@ -239,7 +239,7 @@ func (h *handler) writeError(w *response, r *nethttp.Request, err error) {
 	}
 	body, err := encode(problem)
 	if err != nil {
-		panic(fmt.Sprintf("encode a problem document: %v", err)) // Encoding strings and numbers can't fail.
+		panic(fmt.Sprintf("encode problem document: %v", err)) // Encoding strings and numbers can't fail.
 	}
 	w.writeBody(problem.Status, api.TypeProblem, body)
 }

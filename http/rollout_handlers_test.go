@@ -73,7 +73,7 @@ func TestRefusedRolloutRequests(t *testing.T) {
 		}
 	}
 	f.call("POST", paymentsRollout+"/abort", `{"version": "1"}`).wantProblem(api.CodeConflict, "no other accepted")
-	f.call("POST", paymentsRollout+"/retry", `{"version": "1"}`).wantProblem(api.CodeConflict, "is accepted")
+	f.call("POST", paymentsRollout+"/retry", `{"version": "1"}`).wantProblem(api.CodeConflict, "has been accepted")
 
 	policy := api.PathPolicy("payments")
 	f.call("PUT", policy, `{"split": {"2": 50}}`).wantProblem(api.CodeConflict, "muster rollout abort")

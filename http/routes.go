@@ -164,12 +164,13 @@ func redirectToDashboard(w *response, _ *nethttp.Request) error {
 
 func (h *handler) notFound(_ *response, r *nethttp.Request) error {
 	path := r.URL.EscapedPath()
-	detail := "the API has no path " + path
+	detail := "unknown API path " + path
 	switch {
 	case strings.HasPrefix(path, api.PathServices+"/"):
 		detail += `; a "/" in a name must be written as %2F, and a proxy must not decode it`
 	case strings.Index(path, "/v1/") > 0:
-		detail += "; its paths begin with /v1/, so check the address, and that a proxy removes its path prefix"
+		detail += "; API paths begin with /v1/, so check the address and make sure that any proxy strips " +
+			"its path prefix"
 	}
 	return api.NewProblem(api.CodeNotFound, detail)
 }
@@ -183,7 +184,7 @@ func relativeTo(r *nethttp.Request, path string) string {
 func (h *handler) methodNotAllowed(w *response, r *nethttp.Request) error {
 	allowed := strings.Join(h.allowedMethods(r), ", ")
 	w.Header().Set("Allow", allowed)
-	detail := fmt.Sprintf("%s allows %s, not %s", r.URL.EscapedPath(), allowed, r.Method)
+	detail := fmt.Sprintf("%s only supports %s, not %s", r.URL.EscapedPath(), allowed, r.Method)
 	return api.NewProblem(api.CodeMethodNotAllowed, detail)
 }
 

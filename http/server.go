@@ -136,7 +136,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	s.handler.node.BeginShutdown()
 	concurrent.Sleep(ctx, shutdownDelay)
 	if err := s.http.Shutdown(ctx); err != nil {
-		return errors.Join(fmt.Errorf("http: requests were interrupted: %w", err), s.http.Close())
+		return errors.Join(fmt.Errorf("http: shutdown interrupted in-flight requests: %w", err), s.http.Close())
 	}
 	return nil
 }

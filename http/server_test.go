@@ -62,7 +62,7 @@ func TestShutdownServesRequestsInProgress(t *testing.T) {
 		}
 		var requests sync.WaitGroup
 		requests.Go(func() {
-			n.send("GET", "/v1/services?min_index=9&wait=10m", "").wantProblem(api.CodeNotReady, "stopping")
+			n.send("GET", "/v1/services?min_index=9&wait=10m", "").wantProblem(api.CodeNotReady, "shutting down")
 		})
 		requests.Go(func() { n.send("PUT", instance1, minimalInstance).wantStatus(201) })
 		synctest.Wait()
@@ -129,7 +129,7 @@ func TestStoppingServerIsNotReady(t *testing.T) {
 	for _, path := range []string{
 		"/readyz", "/v1/services?min_index=9&wait=10m", "/v1/services?index=0&wait=10m", "/v1/watch?all=true",
 	} {
-		f.get(path).wantProblem(api.CodeNotReady, "stopping")
+		f.get(path).wantProblem(api.CodeNotReady, "shutting down")
 	}
 	for _, path := range []string{"/healthz", "/v1/services"} {
 		f.get(path).wantStatus(200).wantHeader("Connection", "close")

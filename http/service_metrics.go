@@ -71,19 +71,19 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	}
 
 	instances := newGauge("muster_service_instances",
-		"Instances of the service by status.")
+		"Number of instances of the service, by status.")
 	rate := newGauge("muster_service_calls_per_second",
-		"Recent calls to the service, as callers have reported them.")
+		"Recent rate of calls to the service, as reported by callers.")
 	failed := newGauge("muster_service_failed_calls_per_second",
-		"Recent calls to the service that failed after all retries.")
+		"Recent rate of calls to the service that failed after all retries.")
 	retries := newGauge("muster_service_retry_ratio",
-		"Share of retries and hedged tries in the recent tries at the service.")
+		"Fraction of recent tries to the service that were retries or hedged tries.")
 	p99 := newGauge("muster_service_call_p99_seconds",
-		"99th percentile of the duration of recent calls to the service.")
+		"99th percentile latency of recent calls to the service.")
 	servedFrom := newGauge("muster_service_served_from_timestamp_seconds",
-		"Since when the service has been served from another site.")
+		"Unix time at which the service failed over to another site.")
 	missing := newGauge("muster_service_calls_missing_nodes",
-		"Nodes that did not respond. The calls reported to them are missing.")
+		"Number of nodes that did not respond. Calls reported to these nodes are not counted.")
 
 	missing.add(float64(len(calls.MissingNodes)))
 	for _, s := range services {
@@ -123,9 +123,9 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 // rolloutGauges reads the policies, because a verdict outlasts the instances.
 func rolloutGauges(caller node.Caller, view node.View) (share, since gauge, _ error) {
 	share = newGauge("muster_service_rollout_share_ratio",
-		"Share of the calls that the canary gets, or 0 if the latest rollout has ended.")
+		"Fraction of traffic routed to the canary, or 0 if the latest rollout has ended.")
 	since = newGauge("muster_service_rollout_timestamp_seconds",
-		"When the latest rollout reached its state.")
+		"Unix time at which the latest rollout entered its current state.")
 	for _, p := range view.Policies().Policies {
 		r := p.Rollouts.Latest()
 		if r == nil {

@@ -159,10 +159,10 @@ func (u *upload) explain(err error) error {
 	case u.isStopping():
 		return node.ErrShuttingDown
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("%w: limit slow_client: less than %d KiB arrived within %s, "+
-			"after %d bytes of the body; nothing was changed",
+		return fmt.Errorf("%w (limit slow_client): upload stalled: "+
+			"less than %d KiB received in %s, after %d bytes in total; nothing was changed",
 			fault.ErrTimeout, pieceSize>>10, requestTimeout, u.bytes)
 	default:
-		return invalid("body", "ended after %d bytes: %v; nothing was changed", u.bytes, err)
+		return invalid("body", "read failed after %d bytes: %v; nothing was changed", u.bytes, err)
 	}
 }

@@ -302,7 +302,7 @@ func TestShutdownInterruptsRestore(t *testing.T) {
 				if took := time.Since(start); took > 2*time.Second {
 					t.Errorf("Shutdown took %s; want at most 2s", took)
 				}
-				(<-results).wantProblem(api.CodeNotReady, "stopping")
+				(<-results).wantProblem(api.CodeNotReady, "shutting down")
 			})
 		})
 	}

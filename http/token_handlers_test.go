@@ -455,7 +455,7 @@ func TestCreateUseAndRevokeAToken(t *testing.T) {
 		}
 	}
 	for _, line := range []string{
-		"a token was created", "a token was revoked", `"call":"save_snapshot"`, "unknown token (" + created.ID,
+		"token created", "token revoked", `"call":"save_snapshot"`, "unknown token (" + created.ID,
 	} {
 		if !strings.Contains(log.String(), line) {
 			t.Errorf("%q is missing in the log:\n%s", line, &log)
@@ -477,7 +477,7 @@ func TestInvalidTokensAreNotCreated(t *testing.T) {
 		f.call("POST", api.PathTokens, body, admin).wantProblem(api.CodeInvalidRequest, field)
 	}
 	newFixture(t).call("POST", api.PathTokens, `{"name": "a", "permissions": {"operator": true}}`).
-		wantProblem(api.CodeConflict, "--tls-dir")
+		wantProblem(api.CodeConflict, "tls-dir")
 }
 
 func TestRestoreAndTokens(t *testing.T) {
@@ -488,7 +488,7 @@ func TestRestoreAndTokens(t *testing.T) {
 	f := newFixture(t, secure())
 	present := f.token("present", operator)
 	f.call("PUT", api.PathSnapshot+"?tokens=restore", snapshot, present.header).
-		wantProblem(api.CodeConflict, "never replaces")
+		wantProblem(api.CodeConflict, "cannot replace")
 	f.call("PUT", api.PathSnapshot, snapshot, present.header).wantStatus(200)
 	f.get(api.PathMe, present.header).wantStatus(200)
 	f.get(api.PathMe, saved.header).wantProblem(api.CodeUnauthorized)
@@ -496,7 +496,7 @@ func TestRestoreAndTokens(t *testing.T) {
 	for choice, want := range map[string]int{"keep": 0, "restore": 1} {
 		f := newFixture(t)
 		f.register("payments", "payments-1")
-		f.call("PUT", api.PathSnapshot, snapshot).wantFailedWrite(api.CodeConflict, api.NotApplied, "--tokens")
+		f.call("PUT", api.PathSnapshot, snapshot).wantFailedWrite(api.CodeConflict, api.NotApplied, "tokens parameter")
 		f.get(instance1).wantStatus(200)
 		f.call("PUT", api.PathSnapshot+"?tokens=all", snapshot).wantProblem(api.CodeInvalidRequest, "tokens")
 		f.call("PUT", api.PathSnapshot+"?tokens="+choice, snapshot).wantStatus(200)

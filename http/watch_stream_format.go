@@ -46,7 +46,7 @@ func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.Watch
 	if id := r.Header.Get(api.HeaderLastEventID); id != "" {
 		index, err := strconv.ParseUint(id, 10, 64)
 		if err != nil {
-			p.fail(api.HeaderLastEventID, "must be the id of an event, not %q", id)
+			p.fail(api.HeaderLastEventID, "must be an event ID, not %q", id)
 		}
 		req.Index = index
 		req.Resume = true
@@ -86,7 +86,7 @@ func negotiateFormat(r *nethttp.Request) (string, error) {
 		}
 	}
 	if best == "" {
-		return "", invalid("Accept", "must allow %s or %s", api.TypeEventStream, api.TypeNDJSON)
+		return "", invalid("Accept", "must include %s or %s", api.TypeEventStream, api.TypeNDJSON)
 	}
 	return best, nil
 }
@@ -257,7 +257,7 @@ func (h *handler) acknowledge(w *response, r *nethttp.Request) error {
 		return err
 	}
 	if body.Index == nil {
-		return invalid("index", "is missing: send the id of the last event that was applied")
+		return invalid("index", "is required; send the ID of the last event applied")
 	}
 	return w.noContent(h.node.Acknowledge(r.Context(), w.caller, mux.Vars(r)["id"], *body.Index))
 }

@@ -93,7 +93,7 @@ func setFromPath(field string, value *string, path string) error {
 		return nil
 	}
 	if *value != "" && *value != path {
-		return invalid(field, "is %q in the body, but %q in the path", *value, path)
+		return invalid(field, "%q in the body does not match %q in the path", *value, path)
 	}
 	*value = path
 	return nil
@@ -132,9 +132,9 @@ func (p *params) exit() *registry.Exit {
 	signal, hasSignal := p.text(api.ParamExitSignal)
 	switch {
 	case hasStatus && hasSignal:
-		p.fail(api.ParamExitSignal, "can't be combined with %s", api.ParamExitStatus)
+		p.fail(api.ParamExitSignal, "cannot be combined with %s", api.ParamExitStatus)
 	case hasSignal && signal == "":
-		p.fail(api.ParamExitSignal, "must be the name of a signal, such as SIGKILL")
+		p.fail(api.ParamExitSignal, "must be a signal name, such as SIGKILL")
 	case hasSignal:
 		return &registry.Exit{Signal: signal}
 	case hasStatus:
@@ -233,7 +233,7 @@ func (h *handler) decodeMaintenance(w *response, r *nethttp.Request) (registry.M
 	}
 	if body.Enabled == nil {
 		return registry.Maintenance{}, invalid("enabled",
-			"is missing: true removes the instance from discovery, false returns it")
+			"is required; true removes the instance from discovery and false restores it")
 	}
 	return registry.Maintenance{Enabled: *body.Enabled, Reason: body.Reason}, nil
 }

@@ -122,8 +122,8 @@ func TestInvalidRegistration(t *testing.T) {
 		"lease.ttl":          `{"address": "10.0.0.7", "port": 80, "lease": {"ttl": "1ms"}}`,
 		"checks[0].interval": `{"address": "10.0.0.7", "port": 80, "checks": [{"type": "tcp", "interval": "1ms"}]}`,
 		"metadata":           `{"address": "10.0.0.7", "port": 80, "metadata": {"k": "\u202e"}}`,
-		`service: is "orders" in the body, but "payments"`: `{"service": "orders", "address": "10.0.0.7", "port": 80}`,
-		`id: is "p2" in the body, but "payments-1"`:        `{"id": "p2", "address": "10.0.0.7", "port": 80}`,
+		`service: "orders" in the body does not match`: `{"service": "orders", "address": "10.0.0.7", "port": 80}`,
+		`id: "p2" in the body does not match`:          `{"id": "p2", "address": "10.0.0.7", "port": 80}`,
 	} {
 		f.call("PUT", instance1, body).wantFailedWrite(api.CodeInvalidRequest, api.NotApplied, field)
 	}

@@ -23,7 +23,7 @@ func precondition(r *nethttp.Request) (operation.Precondition, error) {
 	none := r.Header.Values(ifNoneMatch)
 	switch {
 	case len(match) > 0 && len(none) > 0:
-		return p, invalid(ifMatch, "can't be combined with %s", ifNoneMatch)
+		return p, invalid(ifMatch, "cannot be combined with %s", ifNoneMatch)
 	case len(none) > 0:
 		if len(none) > 1 || none[0] != "*" {
 			return p, invalid(ifNoneMatch, "must be *, not %q", strings.Join(none, ", "))
@@ -32,7 +32,7 @@ func precondition(r *nethttp.Request) (operation.Precondition, error) {
 	case len(match) > 0:
 		index, ok := parseETag(match[0])
 		if !ok || len(match) > 1 {
-			return p, invalid(ifMatch, `must be one modify_index in quotes, such as "42", not %q`,
+			return p, invalid(ifMatch, `must be a single quoted modify_index, such as "42", not %q`,
 				strings.Join(match, ", "))
 		}
 		p.Match = index
@@ -65,7 +65,7 @@ func idempotencyKey(r *nethttp.Request) (string, error) {
 		return "", nil
 	}
 	if len(keys) > 1 || keys[0] == "" {
-		return "", invalid(api.HeaderIdempotencyKey, "must be one key, such as a UUID")
+		return "", invalid(api.HeaderIdempotencyKey, "must be a single non-empty key, such as a UUID")
 	}
 	return keys[0], nil
 }

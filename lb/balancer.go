@@ -13,15 +13,16 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The errors of this package. Calls also return [registry.ErrServiceNotFound],
-// [registry.ErrNoHealthyInstances] and [breaker.ErrOpen].
+// These errors are returned by a [Balancer]. Selecting an instance can also fail with
+// [registry.ErrServiceNotFound], [registry.ErrNoHealthyInstances] or [breaker.ErrOpen].
 var (
-	ErrAllTried = errors.New("all instances were tried")
+	ErrAllTried = errors.New("all instances already tried")
 	ErrClosed   = errors.New("balancer is closed")
 	ErrInvalid  = errors.New("invalid balancer option")
 )
 
-// Balancer chooses instances of services. Its methods are safe for concurrent use.
+// Balancer distributes calls across the instances of one or more services. Its methods are safe for
+// concurrent use.
 type Balancer struct {
 	options  options
 	strategy strategy
@@ -36,9 +37,10 @@ type Balancer struct {
 	running sync.WaitGroup
 }
 
-// New returns a balancer that uses a strategy of [Strategies]. An unknown strategy or an invalid
-// option returns an error that matches [ErrInvalid]. The balancer starts to watch a service when
-// the service is first used. Without a source, it gets the instances from [Service.SetSnapshot].
+// New returns a balancer that uses the named strategy, which must be one of [Strategies]. If the
+// strategy is unknown or an option is invalid, the error matches [ErrInvalid]. The balancer starts
+// watching each service on first use. If source is nil, supply the instances with
+// [Service.SetSnapshot].
 func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 	chosen, err := strategyByName(strategy)
 	if err != nil {
@@ -55,15 +57,16 @@ func New(strategy string, source Source, opts ...Option) (*Balancer, error) {
 
 func (b *Balancer) now() time.Duration { return time.Since(b.created) }
 
-// Service returns the handle of a service. Names match in any case: the source is asked for the
-// name in lower case.
+// Service returns a handle for the named service. Names are case-insensitive and are converted to
+// lower case before they are passed to the source.
 func (b *Balancer) Service(name string) *Service { return &Service{b, registry.FoldName(name)} }
 
-// Filter returns the filter of [WithFilter], or nil.
+// Filter returns the filter set by [WithFilter], or nil if there is none.
 func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
 
-// SelectInstance chooses an instance without counting a call or using a probe of a circuit breaker.
-// Its errors are those of [Service.Acquire], but open circuit breakers are never one.
+// SelectInstance selects an instance without tracking a call or consuming a circuit breaker probe.
+// It returns the same errors as [Service.Acquire], except that it never fails because of open
+// circuit breakers.
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
 	c, err := b.candidatesOf(ctx, registry.FoldName(service))
 	if err != nil {
@@ -84,9 +87,9 @@ func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry
 	return *e.instance.Load(), nil
 }
 
-// Pick chooses an instance for a call. The caller ends the call with done, which takes the error of
-// the call. Further calls of done have no effect. The errors of Pick are those of
-// [Service.Acquire].
+// Pick selects an instance for a call. When the call finishes, the caller must invoke done with the
+// call's error, or nil on success. Only the first invocation of done has an effect. Pick returns
+// the same errors as [Service.Acquire].
 func (b *Balancer) Pick(ctx context.Context, service string) (instance registry.Instance, done func(error), err error) {
 	call, err := b.Service(service).Acquire(ctx, Query{})
 	if err != nil {
@@ -96,8 +99,9 @@ func (b *Balancer) Pick(ctx context.Context, service string) (instance registry.
 	return *call.Instance(), func(err error) { once.Do(func() { call.Done(Outcome{Err: err}) }) }, nil
 }
 
-// Close stops all watches and waits for their goroutines. Running calls can still end, but no more
-// instances are chosen. Do not call Close from the function of [WithOnChange].
+// Close stops all watches and waits for their goroutines to exit. In-flight calls can still
+// complete, but no further instances are selected. Close must not be called from the [WithOnChange]
+// callback.
 func (b *Balancer) Close() error {
 	b.mu.Lock()
 	b.cancel()
@@ -106,24 +110,25 @@ func (b *Balancer) Close() error {
 	return nil
 }
 
-// Event describes a change in what a balancer does.
+// Event reports that an instance was ejected, that its ejection ended, or that its circuit breaker
+// changed state.
 type Event struct {
 	Kind     EventKind
 	Service  string
-	Instance string        // ID
+	Instance string        // instance ID
 	Reason   string        // suitable for logs and metric labels
 	For      time.Duration // how long the change lasts; 0 if unknown
-	Cause    error         // the last failure of an instance that was ejected or whose breaker opened; nil if unknown
+	Cause    error         // the failure that ejected the instance or opened its breaker; nil if unknown
 }
 
-// EventKind is the kind of an [Event].
+// EventKind identifies the type of an [Event].
 type EventKind string
 
-// The kinds of events.
+// These are the kinds of events that a balancer reports.
 const (
 	EventEjected  EventKind = "ejected"  // an instance was ejected
-	EventReturned EventKind = "returned" // the ejection of an instance ended
-	EventBreaker  EventKind = "breaker"  // a circuit breaker changed its state; Reason is the new state
+	EventReturned EventKind = "returned" // an ejected instance returned to rotation
+	EventBreaker  EventKind = "breaker"  // a circuit breaker changed state; Reason is the new state
 )
 
 func (s *session) addEvent(e Event) {
@@ -131,27 +136,42 @@ func (s *session) addEvent(e Event) {
 	s.events = append(s.events, e)
 }
 
-// Query holds the options of one call. The zero value has none.
+// Query holds the options for selecting an instance for one call. The zero value is valid and uses
+// the balancer's defaults.
 type Query struct {
-	// Key is a value such as a user ID, and can be empty. It determines the version in a split, and
-	// the instance with the strategy "rendezvous". If it is empty, the sticky value of Header does.
+	// Key is an optional affinity key, such as a user ID. It determines which version of a split
+	// receives the call and, with the "rendezvous" strategy, which instance. If Key is empty, the
+	// policy's sticky header or cookie in Header is used instead.
 	Key string
 
-	Tried  *Tried // instances that must not be chosen; can be nil
-	Zone   string // the preferred zone; empty means the zone of [WithZone]
-	Filter string // limits the call to the instances that match, see [WithFilter]; use only a few different ones
-	Tag    string // limits the call to the instances with this tag, in any case
-	Stream bool   // the response may begin or end at any time, so it is not measured, and no load for other calls
-	Dial   bool   // the stream is a connection that is being opened: it is successful only after [Call.ResponseStarted]
+	Tried *Tried // instances to exclude; may be nil
+	Zone  string // the preferred zone; defaults to the zone set by [WithZone]
 
-	// Header has the headers of the request, for the sticky value and the pin header of a
-	// [registry.Policy]. It can be nil.
+	// Filter restricts the call to instances that match the expression; see [WithFilter]. Results
+	// are cached per expression, so keep the number of distinct expressions small.
+	Filter string
+
+	// Tag restricts the call to instances with this tag. The match is case-insensitive.
+	Tag string
+
+	// Stream marks a call whose response may start or end at any time. Its latency is not
+	// measured, and it does not count as load when non-streaming calls are balanced.
+	Stream bool
+
+	// Dial marks a stream that represents a connection attempt. It counts as successful only
+	// after [Call.ResponseStarted].
+	Dial bool
+
+	// Header holds the request headers, from which the balancer reads the sticky header or cookie
+	// and the pin header named by the [registry.Policy]. It may be nil.
 	Header http.Header
 
-	// Untrusted marks a request that anybody can have written. Its pin header is ignored.
+	// Untrusted marks a request from an untrusted client. The pin header of such a request is
+	// ignored.
 	Untrusted bool
 
-	// Baseline limits the call to the accepted versions; see [Call.OnCanary].
+	// Baseline restricts the call to the baseline versions, excluding any canary. See
+	// [Call.OnCanary].
 	Baseline bool
 
 	sticky string // the sticky value of Header; Acquire sets it
@@ -160,17 +180,17 @@ type Query struct {
 // keyOrSticky returns what identifies the user of the call, or "".
 func (q *Query) keyOrSticky() string { return cmp.Or(q.Key, q.sticky) }
 
-// Tried is the set of instances that a call has already tried, so that a retry goes to another
-// instance. The zero value is empty. A Tried is not safe for concurrent use.
+// Tried is the set of instances that a call has already tried, so that retries go to a different
+// instance. The zero value is an empty set. A Tried is not safe for concurrent use.
 type Tried struct{ ids []string }
 
-// Add adds the ID of an instance.
+// Add adds the instance with the given ID to the set.
 func (t *Tried) Add(id string) { t.ids = append(t.ids, id) }
 
-// Has reports whether an instance is in the set. A nil set is empty.
+// Has reports whether the set contains the given instance ID. A nil set is treated as empty.
 func (t *Tried) Has(id string) bool { return t != nil && slices.Contains(t.ids, id) }
 
-// Len returns the number of instances in the set. A nil set is empty.
+// Len returns the number of instances in the set. A nil set is treated as empty.
 func (t *Tried) Len() int {
 	if t == nil {
 		return 0
@@ -181,14 +201,15 @@ func (t *Tried) Len() int {
 // Reset empties the set.
 func (t *Tried) Reset() { t.ids = t.ids[:0] }
 
-// Service is the handle of one service of a [Balancer]. Its methods are safe for concurrent use.
+// Service is a handle for one service within a [Balancer]. Its methods are safe for concurrent use.
 type Service struct {
 	balancer *Balancer
 	name     string
 }
 
-// SetSnapshot replaces the instances and the policy, for a balancer without a source. Calls use
-// them when it returns. Do not change them afterwards.
+// SetSnapshot replaces the service's instances and policy. It is intended for balancers that have
+// no source. The snapshot takes effect before SetSnapshot returns, and must not be modified
+// afterwards.
 func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 	snapshot.Next = nil // There is no source to ask for the next snapshot.
 	if current, err := s.balancer.sessionOf(s.name); err == nil {
@@ -196,15 +217,21 @@ func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 	}
 }
 
-// Acquire chooses an instance for a call. The caller must end the call with [Call.Done].
+// Acquire selects an instance for a call. The caller must finish the call with [Call.Done].
 //
-// The first Acquire waits until the instances are known. It returns an error when ctx ends or, if
-// ctx has no deadline, when the source fails. Later calls do not wait for the source.
+// The first Acquire for a service blocks until the instances have been loaded. It gives up when ctx
+// is done or, if ctx has no deadline, when the source reports an error. Later calls do not wait for
+// the source.
 //
-// The error matches [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances] if the source
-// has reported that, [ErrAllTried] if the query excludes all instances, [breaker.ErrOpen] if the
-// circuit breakers reject the call, [ErrClosed], or the error of ctx. Breakers reject the first try of
-// a call only if the connections to all instances time out, and each is already being tried.
+// A returned error matches one of the following:
+//
+//   - [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances], if the source reports no
+//     instances or no healthy ones.
+//   - [ErrAllTried], if the query excludes every instance.
+//   - [breaker.ErrOpen], if the circuit breakers reject the call. They reject a first try only if
+//     connections to all instances are timing out and each instance already has a try in flight.
+//   - [ErrClosed], if the balancer is closed.
+//   - The context's error, if ctx is done.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	c, err := s.balancer.candidatesOf(ctx, s.name)
 	if err != nil {
@@ -229,10 +256,10 @@ func (c *candidates) noCandidate(rejection error) error {
 	source, service := c.session.balancer.source, c.session.name
 	switch {
 	case !errors.Is(rejection, ErrAllTried):
-		err := fmt.Errorf("no instance of service %q accepts calls: %w", service, rejection)
+		err := fmt.Errorf("no instance of service %q is accepting calls: %w", service, rejection)
 		return AddCacheError(err, source, service)
 	case c.ejected > 0:
-		return fmt.Errorf("%w: service %q, except for %d that are ejected", ErrAllTried, service, c.ejected)
+		return fmt.Errorf("%w: service %q (not counting %d ejected)", ErrAllTried, service, c.ejected)
 	default:
 		return fmt.Errorf("%w: service %q", ErrAllTried, service)
 	}

@@ -9,44 +9,47 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Result is what a call says about its instance.
+// Result classifies what a call indicates about the health of the instance that handled it.
 type Result int8
 
-// The results. A call without a response is not always the fault of the instance: its caller may
-// have had no time, or the request may be one that takes long everywhere. So [TimedOut] and
-// [Expired] count as [ServerError] if the instance has responded to another call in the meantime,
-// and otherwise as [Failure].
+// These are the possible results of a call.
+//
+// A timeout is not always the instance's fault: the caller's deadline may have been too short, or
+// the request may be slow on every instance. [TimedOut] and [Expired] therefore count as
+// [ServerError] if the instance responded to another call in the meantime, and as [Failure]
+// otherwise.
 const (
-	// ByError lets the classifier of the circuit breaker decide by the error.
-	// The default is [breaker.Classify].
+	// ByError derives the result from the call's error, using the circuit breaker's classifier. The
+	// default classifier is [breaker.Classify].
 	ByError Result = iota
-	// Success means that the instance works.
+	// Success means that the instance handled the call successfully.
 	Success
 	// Failure means that the instance failed.
 	Failure
-	// Rejected means that the instance works but is overloaded.
-	// It gets fewer calls, but is not ejected.
+	// Rejected means that the instance is up but overloaded. It receives less traffic, but is not
+	// ejected.
 	Rejected
-	// Neutral means that the call says nothing about the instance, for example because it was
-	// canceled.
+	// Neutral means that the call gives no indication of the instance's health, for example because
+	// it was canceled.
 	Neutral
-	// ServerError means that the instance works but had an error, such as status 500. With more
-	// errors than other instances, it gets fewer calls.
+	// ServerError means that the instance responded with an error, such as HTTP status 500. An
+	// instance with a higher error rate than its peers receives less traffic.
 	ServerError
-	// TimedOut means that the instance did not respond within the timeout for calls to this
+	// TimedOut means that the instance did not respond within the timeout configured for the
 	// service.
 	TimedOut
-	// Expired means that the deadline of the caller passed.
-	// It is neutral if the instance had less than [FairTime].
+	// Expired means that the caller's deadline was exceeded. It is treated as [Neutral] if the
+	// instance had less than [FairTime] to respond.
 	Expired
 )
 
 // isResponse reports whether only an instance that responds can cause the result.
 func (r Result) isResponse() bool { return r == Success || r == ServerError || r == Rejected }
 
-// FairTime is how long an instance must have had for a call until the lack of a response says
-// something about it. A call whose deadline was shorter does not count. A stream that has run for
-// this time opens no circuit breaker, whatever comes later. A call is load for at least this time.
+// FairTime is the minimum time that an instance must be given to respond before a missing response
+// counts against it. A call that expires sooner is ignored. A stream that stays open this long
+// cannot trip a circuit breaker, however it ends. A pending call counts toward its instance's load
+// for at least this long.
 const FairTime = time.Second
 
 // minConnectTime is how long a caller must have waited for a connection, so that giving up counts
@@ -55,12 +58,12 @@ const minConnectTime = 250 * time.Millisecond
 
 // Outcome describes the result of a call.
 type Outcome struct {
-	Err    error // also the reason that later errors name if the circuit breaker opens
+	Err    error // the call's error; reported as the cause if it opens the circuit breaker
 	Result Result
 
-	// NoConnection says that the call got no connection. It need not be set if Err is the error of
-	// a [net.Dialer]. An instance that is kept despite its expired lease gets no more calls after
-	// that.
+	// NoConnection indicates that no connection to the instance could be established. It is implied
+	// if Err comes from a [net.Dialer]. If the instance was being kept in rotation despite an
+	// expired lease, it is removed.
 	NoConnection bool
 }
 
@@ -81,8 +84,8 @@ func (o *Outcome) result(classify func(error) breaker.Outcome) Result {
 	}
 }
 
-// Call is a call to a chosen instance. It is not safe for concurrent use.
-// Do not copy it after its first use.
+// Call tracks one call to a selected instance. It is not safe for concurrent use and must not be
+// copied after first use.
 type Call struct {
 	endpoint   *endpoint
 	permit     breaker.Permit // zero without a circuit breaker, or if it was bypassed
@@ -114,40 +117,41 @@ func (e *endpoint) newCall(q *Query, now time.Duration, permit breaker.Permit) C
 	return Call{endpoint: e, permit: permit, start: now, stream: q.Stream, running: true}
 }
 
-// Instance returns the chosen instance. It is shared, so do not change it.
+// Instance returns the selected instance. The result is shared and must not be modified.
 func (c *Call) Instance() *registry.Instance { return c.endpoint.instance.Load() }
 
-// Policy returns the policy by which the instance was chosen, or nil.
-// It is shared, so do not change it.
+// Policy returns the policy that was used to select the instance, or nil if there was none. The
+// result is shared and must not be modified.
 func (c *Call) Policy() *registry.Policy { return c.policy }
 
-// Pinned reports whether the pin header of the policy has chosen the version.
+// Pinned reports whether the request selected its version through the policy's pin header.
 func (c *Call) Pinned() bool { return c.pinned }
 
-// OnCanary reports whether the call went to the canary of a rollout, although the baseline has a
-// healthy instance. It is false for a pinned call.
+// OnCanary reports whether the call was routed to the canary of a rollout while a healthy baseline
+// instance was also available. It returns false for pinned calls.
 func (c *Call) OnCanary() bool { return c.onCanary }
 
-// Connected reports that the call has its connection. The latency of a response counts from here,
-// so that an instance with few calls does not seem slow because of its handshakes. Without
-// Connected, it counts from the choice of the instance.
+// Connected records that the connection for the call has been established. Response latency is
+// measured from this point, so that handshakes do not make a rarely used instance look slow. If
+// Connected is not called, latency is measured from the time the instance was selected.
 func (c *Call) Connected() {
 	c.connecting = c.endpoint.session.balancer.now() - c.start
 	c.endpoint.reachability.markReachable()
 }
 
 // InstanceHasResponded reports whether the instance has responded to any call since this one began.
-// If so, a lack of a response to this call does not mean that the instance hangs.
+// If it has, the instance is not hung, even if this call receives no response.
 func (c *Call) InstanceHasResponded() bool {
 	c.endpoint.mu.Lock()
 	defer c.endpoint.mu.Unlock()
 	return c.endpoint.respondedAt > c.start
 }
 
-// ResponseStarted reports that the response has begun, for example that its headers have arrived.
-// The outcome counts now, however long the response is, and the call is no longer a load for its
-// instance. The caller still has to call [Call.Done]. A [Failure] that is reported only with Done
-// means that the instance did not respond.
+// ResponseStarted records that the response has begun, for example because its headers have
+// arrived. The outcome is counted immediately, regardless of how long the rest of the response
+// takes, and the call stops counting toward the instance's load. The caller must still call
+// [Call.Done]. A [Failure] passed to Done without a prior ResponseStarted means that the instance
+// never responded.
 func (c *Call) ResponseStarted(o Outcome) {
 	if c.running && !c.responded {
 		c.responded = true
@@ -155,9 +159,12 @@ func (c *Call) ResponseStarted(o Outcome) {
 	}
 }
 
-// Done ends the call. Only the first Done has an effect. After [Call.ResponseStarted], the outcome
-// is that of the rest of the response: failures count as [ServerError]. After two that have stalled
-// or have broken off within [FairTime], so does each response, until one ends with [Success].
+// Done finishes the call and records its outcome. Only the first call to Done has an effect.
+//
+// After [Call.ResponseStarted], the outcome describes the remainder of the response, and a failure
+// counts as [ServerError]. Once two responses from an instance have stalled, or have been cut off
+// within [FairTime], each new response from it also counts as ServerError until one completes with
+// [Success].
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return

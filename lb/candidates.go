@@ -102,10 +102,10 @@ func (s selector) match(i *registry.Instance) bool {
 func (s selector) String() string {
 	var parts []string
 	if s.tag != "" {
-		parts = append(parts, fmt.Sprintf("the tag %q", s.tag))
+		parts = append(parts, fmt.Sprintf("tag %q", s.tag))
 	}
 	if s.filter != nil {
-		parts = append(parts, "the filter "+s.filter.String())
+		parts = append(parts, "filter "+s.filter.String())
 	}
 	return strings.Join(parts, " and ")
 }

@@ -1,31 +1,32 @@
-// Package lb chooses one instance of a service for each call.
+// Package lb implements client-side load balancing across the instances of a service.
 //
-// A [Balancer] watches the services that it is used for. It chooses among their healthy instances
-// with one of several strategies, see [Strategies]. It counts the calls in flight, and measures
-// latency and failures.
+// A [Balancer] watches each service that it is asked about and selects one of its healthy instances
+// for every call, using one of several [Strategies]. It tracks the in-flight calls, latency and
+// failures of each instance.
 //
-// When instances change, the balancer works out which of them are candidates: it considers zones,
-// ejection and circuit breakers. Calls do not wait for that.
+// When the instances change, the balancer recomputes the set of candidates, taking zones, outlier
+// detection and circuit breakers into account. Calls do not block while this happens.
 //
 // # Guarantees
 //
-//   - When a watch of the source is asked for the next snapshot, the last one is in use.
-//     Instances that it removed are no longer chosen.
-//   - With [Local], a call sees every change of the registry that has returned before it.
-//   - If the source fails, the last instances stay in use.
-//     If the source reports that there are none, the balancer has none.
-//   - While more than half of the instances in use are unhealthy only because their lease expired,
-//     they stay in use. Each is dropped at its first failed connection.
-//   - With the default strategy, a weight is a share of the calls. An instance that fails or hangs
-//     loses its calls, even if it has the highest weight, or fails faster than the others respond.
-//   - With every strategy, a version gets the share that the policy of its service gives it, as
-//     long as it accepts connections.
-//   - Calls that wait for long, such as uploads and long polls, do not keep others away from an
-//     instance that still responds.
-//   - Open circuit breakers reject a call only if the connections to all instances time out. Each
-//     instance then still gets one call at a time, until it accepts a connection.
-//   - All state of a service is freed when the service is idle.
+//   - By the time the balancer requests the next snapshot from its source, the previous snapshot is
+//     in effect, and instances that it removed are no longer selected.
+//   - With [Local], a call observes every registry change that completed before the call began.
+//   - If the source fails, the balancer keeps using the last known instances. If the source reports
+//     that there are no instances, the balancer accepts that.
+//   - If more than half of the instances in use are unhealthy only because their leases expired,
+//     they stay in rotation. Each one is removed as soon as a connection to it fails.
+//   - With the default strategy, traffic is distributed in proportion to weight. Traffic shifts
+//     away from an instance that fails or hangs, even if it has the highest weight or fails faster
+//     than the others respond.
+//   - With every strategy, each version receives the share of traffic that the service's policy
+//     assigns to it, as long as it accepts connections.
+//   - Long-running calls, such as uploads and long polls, do not divert traffic from an instance
+//     that is still responding.
+//   - Open circuit breakers reject a call only if connections to all instances are timing out. Even
+//     then, each instance receives one call at a time until it accepts a connection.
+//   - All state for a service is released when the service becomes idle.
 //
-// The package makes no calls and no retries. Packages client/mesh and client/grpcresolver do, and
-// use this package.
+// This package does not send or retry calls itself. The client/mesh and client/grpcresolver
+// packages build on it to do that.
 package lb

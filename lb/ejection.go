@@ -7,18 +7,18 @@ import (
 
 // Ejection configures outlier detection. The zero value of each field selects its default.
 type Ejection struct {
-	// ConsecutiveFailures is the number of failures in a row that ejects an instance, unless at
-	// least half of the calls to the others have failed in the last 20 s, too. The default is 5; a
-	// negative value disables ejection.
+	// ConsecutiveFailures is the number of consecutive failures after which an instance is ejected.
+	// No instance is ejected if at least half of the calls to the other instances also failed in
+	// the last 20 seconds. The default is 5; a negative value disables ejection.
 	ConsecutiveFailures int
 
-	// Time is the duration of the first ejection. Each further ejection lasts longer by Time, up to
-	// 5 min. Each Interval without an ejection undoes one such step. The defaults are 30 s and 10
-	// s.
+	// Time is the base ejection time. Each repeated ejection lasts one Time longer than the
+	// previous one, up to 5 minutes, and each Interval without an ejection reverses one such
+	// increase. Time defaults to 30 seconds and Interval to 10 seconds.
 	Time, Interval time.Duration
 
-	// MaxShare is the share of the healthy instances that can be ejected at the same time. At least
-	// one instance can be ejected, but never the last one. The default is 0.1.
+	// MaxShare is the maximum fraction of healthy instances that can be ejected at once. One
+	// instance can always be ejected, unless it is the only one left. The default is 0.1.
 	MaxShare float64
 }
 

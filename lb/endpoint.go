@@ -13,31 +13,31 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// State tells whether an instance can be chosen.
+// State indicates whether an instance is eligible for selection.
 type State string
 
-// The states of an [Endpoint].
+// These are the states of an [Endpoint].
 const (
 	Ready    State = "ready"
 	Ejected  State = "ejected"   // ejected as an outlier
 	Open     State = "open"      // its circuit breaker is open
-	HalfOpen State = "half-open" // its circuit breaker admits a few probes
+	HalfOpen State = "half-open" // its circuit breaker admits only probes
 )
 
-// Endpoint is what a balancer knows about an instance.
+// Endpoint holds the balancer's state and statistics for one instance.
 type Endpoint struct {
 	ID                  string
-	Instance            *registry.Instance // shared: do not change it
+	Instance            *registry.Instance // shared; must not be modified
 	State               State
-	InFlight            int           // running calls
+	InFlight            int           // number of calls in flight
 	Latency             time.Duration // moving average; 0 if unknown
 	SuccessRate         float64       // moving average
 	ConsecutiveFailures int
-	LastFailure         error // the last failed call; nil if there was none or its reason is unknown
+	LastFailure         error // error of the last failed call; nil if there was none or it is unknown
 }
 
-// Endpoints returns what is known about each healthy instance, sorted by ID. It returns nil if the
-// service is not in use.
+// Endpoints returns the state and statistics of each healthy instance, sorted by ID. It returns nil
+// if the service is not in use.
 func (s *Service) Endpoints() (list []Endpoint) {
 	value, inUse := s.balancer.sessions.Load(s.name)
 	if !inUse {

@@ -30,7 +30,7 @@ func Example() {
 	// Output: calling 10.0.0.7:8080
 }
 
-// A retry uses another instance.
+// This example retries a failed call on a different instance.
 func ExampleService_Acquire() {
 	reg := registry.New()
 	_, _ = reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080, Zone: "b"})
@@ -56,7 +56,7 @@ func ExampleService_Acquire() {
 	// true
 }
 
-// A choice sees each change of an in-memory registry immediately.
+// This example shows that changes to an in-process registry take effect immediately.
 func ExampleLocal() {
 	reg := registry.New()
 	b, _ := lb.New("round-robin", lb.Local(reg))

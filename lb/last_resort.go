@@ -19,9 +19,9 @@ import (
 // it is the only reason for which a call is rejected, or goes to another version than its own; see
 // [reachability.takeTurn].
 
-// LastResort reports whether the call found no usable instance: none that accepts connections and has
-// a closed circuit breaker. The service is in trouble, so do not hedge such a call, and do not repeat
-// it if it was sent.
+// LastResort reports whether the instance was selected as a last resort, because no instance both
+// accepts connections and has a closed circuit breaker. The service is degraded in that case, so
+// the caller should not hedge the call, or retry it once it has been sent.
 func (c *Call) LastResort() bool { return c.lastResort }
 
 func (e *endpoint) isReachable() bool { return e.reachability.state.Load() == reachable }

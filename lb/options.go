@@ -22,37 +22,39 @@ type options struct {
 	onInstances    func(string, []registry.Instance, bool)
 }
 
-// WithZone prefers the instances of a zone. All calls stay in the zone while its share of the
-// capacity is close to that of the other zones. Below that, a growing share of the calls goes
-// elsewhere. [Query.Zone] overrides the zone for one call.
+// WithZone makes the balancer prefer instances in the given zone. All traffic stays in that zone as
+// long as its capacity is comparable to that of the other zones. As its capacity drops, a growing
+// share of traffic spills over to other zones. [Query.Zone] overrides the zone for a single call.
 func WithZone(zone string) Option { return func(o *options) { o.zone = zone } }
 
-// WithFilter limits the balancer to the instances that match an expression, for example
+// WithFilter restricts the balancer to instances that match a filter expression, for example:
 //
 //	"v2" in tags
 //	zone == "eu-1" and metadata.version matches "^2\\."
 //
-// [registry.Filter] describes the language. [Query.Filter] limits one call, in addition to that.
+// See [registry.Filter] for the syntax. [Query.Filter] further restricts a single call.
 func WithFilter(expression string) Option { return func(o *options) { o.filter = expression } }
 
-// WithEjection enables outlier detection: it ejects instances for some time if they keep failing
-// while the others work.
+// WithEjection enables outlier detection, which temporarily ejects instances that keep failing
+// while their peers succeed.
 func WithEjection(e Ejection) Option { return func(o *options) { o.ejection = e } }
 
-// WithBreaker gives each instance a circuit breaker. An instance with an open breaker is not
-// chosen, and one with a half-open breaker only for as many probes as the breaker admits. But breakers
-// are ignored while they would exclude at least half of the instances that accept connections.
+// WithBreaker gives each instance its own circuit breaker. An instance is not selected while its
+// breaker is open, and receives only probes while it is half-open. However, the breakers are
+// ignored if they would exclude at least half of the instances that accept connections, similar to
+// Envoy's panic mode.
 func WithBreaker(c breaker.Config) Option { return func(o *options) { o.breaker = &c } }
 
-// WithOnChange sets a function that receives the events of the balancer. The events of a service
-// arrive one at a time and in order. The function runs outside of calls and locks, but a slow
-// function delays the maintenance of the service.
+// WithOnChange sets a callback that receives the balancer's events. Events for a given service are
+// delivered one at a time, in order. The callback runs on a background goroutine with no locks
+// held, but a slow callback delays ejections and other background work for that service.
 func WithOnChange(f func(Event)) Option { return func(o *options) { o.onChange = f } }
 
-// WithOnInstances sets a function for callers that keep connections. It receives the instances of a
-// service just before the balancer uses them; only the discoverable ones get calls. When the
-// service is idle or the balancer closes, inUse is false. The function must not block, change the
-// instances, or call the balancer.
+// WithOnInstances sets a callback for callers that maintain their own connections. The callback
+// receives a service's instances just before the balancer starts using them; only those that are
+// discoverable will receive traffic. It is called with inUse set to false when the service becomes
+// idle or the balancer is closed. The callback must not block, modify the instances, or call the
+// balancer.
 func WithOnInstances(f func(service string, instances []registry.Instance, inUse bool)) Option {
 	return func(o *options) { o.onInstances = f }
 }
@@ -92,8 +94,8 @@ func (o *options) validate() error {
 		}
 	}
 	e := o.ejection
-	check(min(e.Interval, e.Time) >= 0, "WithEjection", "a duration is negative: use 0 for the default")
-	check(e.MaxShare >= 0 && e.MaxShare <= 1, "WithEjection", "MaxShare %v is not between 0 and 1", e.MaxShare)
+	check(min(e.Interval, e.Time) >= 0, "WithEjection", "durations must not be negative; use 0 for the default")
+	check(e.MaxShare >= 0 && e.MaxShare <= 1, "WithEjection", "MaxShare is %v, must be between 0 and 1", e.MaxShare)
 	if o.breaker != nil {
 		if err := o.breaker.Validate(); err != nil {
 			errs = append(errs, fmt.Errorf("%w: WithBreaker: %w", ErrInvalid, err))

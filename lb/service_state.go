@@ -145,7 +145,7 @@ func (s *session) awaitInstances(ctx context.Context) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return fmt.Errorf("the instances of service %q are not known yet: %w",
+	return fmt.Errorf("instances of service %q have not been loaded yet: %w",
 		s.name, errors.Join(context.Cause(ctx), s.err))
 }
 
@@ -267,7 +267,7 @@ func (s *session) noHealthyInstances(only selector) error {
 		}
 	}
 	if matching == 0 {
-		return fmt.Errorf("%w: service %q, none of %d registered matches %s",
+		return fmt.Errorf("%w: service %q: none of the %d registered instances match %s",
 			registry.ErrNoHealthyInstances, s.name, len(s.endpoints), only)
 	}
 	return registry.NoHealthyInstances(s.name, matching, example)

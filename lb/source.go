@@ -12,44 +12,47 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Source is everything that this package and packages mesh and grpcresolver need from a registry.
-// The client of the SDK is a Source, and [Local] returns one. All methods are safe for concurrent
-// use. Only Watch may block.
+// Source is the registry interface used by this package and by the mesh and grpcresolver packages.
+// The SDK client implements it, and [Local] adapts an in-process registry. All methods must be safe
+// for concurrent use, and only Watch may block.
 type Source interface {
-	// Watch yields the instances of a service in every status, and again after each change, until
-	// ctx ends. An error means that the last snapshot may be outdated. The watch continues after it.
+	// Watch yields a snapshot of all instances of a service, regardless of status, and a new
+	// snapshot after each change, until ctx is done. An error means that the last snapshot may be
+	// stale; the watch continues afterwards.
 	//
-	// A consumer uses a snapshot before it asks for the next one.
-	// So a request for the next snapshot acknowledges the last one.
+	// The consumer applies each snapshot before requesting the next, so requesting a snapshot
+	// implicitly acknowledges the previous one.
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 
-	// DelayAcknowledgement takes over the acknowledgement of the snapshot that a watch of a service
-	// has just yielded.
+	// DelayAcknowledgement suspends the implicit acknowledgement of the snapshot that Watch just
+	// yielded for the service. The caller acknowledges it later by calling the returned function.
 	DelayAcknowledgement(service string) (acknowledge func())
 
-	// CacheError returns why the instances of a service may be outdated, or nil.
+	// CacheError returns an error that explains why the cached instances of a service may be stale,
+	// or nil if they are current.
 	CacheError(service string) error
 
-	// Revalidate tells the source that a connection or a call to a service has failed, or has found no
-	// instance. The source may then check whether its instances are outdated.
+	// Revalidate notifies the source that a connection or call to the service failed, or that no
+	// instance was available. The source may respond by checking whether its cache is stale.
 	Revalidate(service string)
 
-	// Identity returns the caller's identity for mutual TLS, or nil if it calls in plain text.
-	// Only pass the result on: its methods are not a stable API.
+	// Identity returns the caller's mTLS identity, or nil if the caller uses plaintext. Treat the
+	// result as opaque; its methods are not a stable API.
 	Identity() *mtls.Identity
 
-	// CallCounter returns the counter for the call reports, or nil if calls are not reported.
-	// Only pass the result on: its methods are not a stable API.
+	// CallCounter returns the counter that collects statistics for call reports, or nil if
+	// reporting is disabled. Treat the result as opaque; its methods are not a stable API.
 	CallCounter() *traffic.Counter
 
 	// Logger returns the logger for warnings about the instances.
 	Logger() *slog.Logger
 }
 
-// AddCacheError returns the error of a call together with the reason why the instances of its
-// source may be outdated, if there is one. A call to an instance that is long gone fails with
-// "connection refused", but the cause may be an expired token. The source may not know yet that
-// it is outdated, so AddCacheError also calls [Source.Revalidate]. The source may be nil.
+// AddCacheError annotates the error of a failed call with the reason why the source's cached
+// instances may be stale, if there is one. For example, a call to an instance that no longer exists
+// fails with "connection refused", while the root cause may be an expired token that keeps the
+// cache from updating. Because the source may not have noticed this yet, AddCacheError also calls
+// [Source.Revalidate]. If source is nil, err is returned unchanged.
 func AddCacheError(err error, source Source, service string) error {
 	if source == nil {
 		return err
@@ -61,8 +64,9 @@ func AddCacheError(err error, source Source, service string) error {
 	return err
 }
 
-// Local returns a source for a registry in this process. A call sees every change that was made
-// before it. The source has no identity, reports no calls and logs nothing.
+// Local returns a [Source] backed by an in-process registry. Each call observes all registry
+// changes made before it. The source has no mTLS identity, does not report calls, and discards log
+// output.
 func Local(reg *registry.Registry) Source { return local{reg} }
 
 type local struct{ registry *registry.Registry }

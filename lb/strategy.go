@@ -31,8 +31,8 @@ type picker interface {
 	pick(q Query, now time.Duration) *endpoint
 }
 
-// Strategies returns the names of the strategies.
-// The first one is the default of package client/mesh.
+// Strategies returns the names of the available load-balancing strategies. The first is the default
+// in the client/mesh package.
 func Strategies() (names []string) {
 	for _, s := range strategies {
 		names = append(names, s.name)
@@ -47,7 +47,7 @@ func strategyByName(name string) (strategy, error) {
 		}
 	}
 	known := strings.Join(Strategies(), ", ")
-	return strategy{}, fmt.Errorf("%w: unknown strategy %q: use one of %s", ErrInvalid, name, known)
+	return strategy{}, fmt.Errorf("%w: unknown strategy %q: must be one of %s", ErrInvalid, name, known)
 }
 
 // rotation is the position of round robin in a pool. It is kept while the endpoints change. Each

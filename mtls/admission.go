@@ -84,7 +84,7 @@ func (s *Server) Await(ctx context.Context) error {
 		return err
 	}
 	if !concurrent.Receive(ctx, s.hasRules) {
-		return fmt.Errorf("the access rules of %s are not known yet: %w", s.id.name, context.Cause(ctx))
+		return fmt.Errorf("access rules for %s have not been loaded yet: %w", s.id.name, context.Cause(ctx))
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (s *Server) closeRefused() {
 	for c, err := range refused {
 		c.reset()
 		s.remove(c)
-		s.log.Warn("a connection was closed", "from", c.raw.RemoteAddr(), "reason", err)
+		s.log.Warn("closed connection that is no longer authorized", "from", c.raw.RemoteAddr(), "reason", err)
 	}
 }
 
@@ -111,11 +111,11 @@ func (s *Server) closeRefused() {
 func (s *Server) check(peer auth.Peer) error {
 	switch {
 	case peer.Name != "" && !s.id.State().Certificate.Trusts(peer):
-		return errors.New("the CA of the caller is no longer trusted")
+		return errors.New("caller's CA is no longer trusted")
 	case peer.Name != auth.NodeName && s.rules.Refuses(peer.Name):
 		return Refusal(peer.Name, s.id.name)
 	case peer.Name == "" && s.refusePlain:
-		return fmt.Errorf("%w: %s accepts only mutual TLS, and the caller has no identity", ErrRefused, s.id.name)
+		return fmt.Errorf("%w: %s requires mTLS, but the caller has no identity", ErrRefused, s.id.name)
 	}
 	return nil
 }

@@ -16,12 +16,12 @@ import (
 var ErrRefused = errors.New("access refused")
 
 // ErrOtherIdentity means that the address of an instance belongs to another service.
-var ErrOtherIdentity = errors.New("the instance has the identity of another service")
+var ErrOtherIdentity = errors.New("instance presented the identity of a different service")
 
 // Refusal returns an [ErrRefused]. The caller is "" if it has no identity.
 func Refusal(caller, service string) error {
 	caller = cmp.Or(caller, "a caller without an identity")
-	return fmt.Errorf("%w: %s may not call %s; see 'muster access %[3]s'", ErrRefused, caller, service)
+	return fmt.Errorf("%w: %s is not allowed to call %s; see 'muster access %[3]s'", ErrRefused, caller, service)
 }
 
 // The protocols that a caller offers besides muster/1.
@@ -61,7 +61,7 @@ func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner str
 	keepOpen := context.AfterFunc(ctx, c.reset)
 	err := id.handshake(ctx, c, service, inner)
 	if _, plain := errors.AsType[tls.RecordHeaderError](err); plain {
-		err = fmt.Errorf("the instance is registered with mutual TLS, but responds in plain text: %w", err)
+		err = fmt.Errorf("instance is registered with mTLS but responded in plaintext: %w", err)
 	}
 	if !keepOpen() {
 		err = &net.OpError{Op: "dial", Net: "tcp", Addr: raw.RemoteAddr(), Err: ctx.Err()}
@@ -69,7 +69,7 @@ func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner str
 	if err != nil {
 		_ = raw.Close()
 		id.handshakeFailed(err)
-		return nil, fmt.Errorf("mutual TLS: %w", err)
+		return nil, fmt.Errorf("mTLS handshake: %w", err)
 	}
 	return c, nil
 }
@@ -87,7 +87,7 @@ func (id *Identity) handshake(ctx context.Context, c *Conn, service, inner strin
 		VerifyConnection: func(s tls.ConnectionState) error {
 			peer, err := id.verify(ctx, s.PeerCertificates, x509.ExtKeyUsageServerAuth)
 			if err == nil && peer.Name != service {
-				mismatch := fmt.Errorf("%w: %s, not %s", ErrOtherIdentity, peer.Name, service)
+				mismatch := fmt.Errorf("%w: got %s, expected %s", ErrOtherIdentity, peer.Name, service)
 				return &tls.CertificateVerificationError{Err: mismatch}
 			}
 			return err
@@ -110,6 +110,6 @@ func (id *Identity) handshake(ctx context.Context, c *Conn, service, inner strin
 	case statusRefused:
 		return Refusal(id.name, service)
 	default:
-		return fmt.Errorf("the instance can't reach its application: %w", syscall.ECONNREFUSED)
+		return fmt.Errorf("instance cannot reach its application: %w", syscall.ECONNREFUSED)
 	}
 }

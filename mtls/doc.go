@@ -1,12 +1,12 @@
-// Package mtls is mutual TLS between services: an [Identity] that renews its certificate, the
-// caller's side of a connection, and the [Server] that decides who may call. TLS lies beneath HTTP,
-// so all other code sees an ordinary connection.
+// Package mtls implements mutual TLS between services. It provides an [Identity] that renews its
+// own certificate, the client side of the handshake, and a [Server] that authorizes callers. TLS is
+// handled below the HTTP layer, so all other code sees an ordinary connection.
 //
-// The protocol is TLS 1.3 with SPIFFE certificates. In TLS 1.3, a caller finishes its handshake
-// before the server has seen the caller's certificate. So the caller could not tell a refusal from
-// a lost request. Therefore, if both sides offer the ALPN protocol muster/1, the server sends one
-// status byte after the handshake, and the caller sends nothing before it. Other clients get no
-// byte, and a TLS alert if they are refused.
+// The protocol is TLS 1.3 with SPIFFE certificates. In TLS 1.3, the client completes its handshake
+// before the server has seen the client certificate, so the client cannot distinguish a rejection
+// from a lost request. To solve this, when both sides offer the muster/1 ALPN protocol, the server
+// sends a single status byte after the handshake, and the client waits for it before sending any
+// data. Other clients do not receive the status byte, and are rejected with a TLS alert instead.
 //
-// docs/decisions/0035-mutual-tls.md has the reasons for the other rules.
+// See docs/decisions/0035-mutual-tls.md for the rationale behind the rest of the design.
 package mtls

@@ -128,7 +128,7 @@ func (id *Identity) withoutWaiting(s *State) error {
 		return id.noCertificate(s.Err)
 	}
 	id.renewEarly(s)
-	return id.noCertificate(errors.New("a new one has not arrived yet"))
+	return id.noCertificate(errors.New("still waiting for a new certificate"))
 }
 
 func (id *Identity) noCertificate(cause error) error {

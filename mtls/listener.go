@@ -138,7 +138,7 @@ func (l *Listener) serve(raw net.Conn) {
 	l.handshakes.Delete(c)
 	if err != nil {
 		if l.ctx.Err() == nil && !errors.Is(err, errNoData) {
-			l.server.log.Warn("a connection was refused", "from", raw.RemoteAddr(), "reason", err)
+			l.server.log.Warn("rejected inbound connection", "from", raw.RemoteAddr(), "reason", err)
 		}
 		_ = c.Close()
 		return

@@ -62,14 +62,14 @@ func (id *Identity) KeepRenewed(
 		if err != nil {
 			isSerious := s.Failures >= loggedFailures || !s.isValid()
 			if isSerious && time.Since(warnedAt) > failureLogInterval {
-				log.WarnContext(ctx, "can't get a new certificate",
+				log.WarnContext(ctx, "failed to renew certificate",
 					"identity", id.name, "valid_for", s.timeLeft(), "error", err)
 				warnedAt = time.Now()
 			}
 			delay = retries.Next()
 		} else {
 			if !warnedAt.IsZero() {
-				log.InfoContext(ctx, "got a new certificate again", "identity", id.name)
+				log.InfoContext(ctx, "certificate renewal recovered", "identity", id.name)
 				warnedAt = time.Time{}
 			}
 			retries.Reset()

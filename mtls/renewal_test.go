@@ -51,7 +51,7 @@ func TestCertificateOutlastsAnOutageOfAlmostADay(t *testing.T) {
 		r.down.Store(true)
 		time.Sleep(23*time.Hour + 49*time.Minute)
 		must(t, r.Await(t.Context()))
-		if !strings.Contains(r.log.String(), "can't get a new certificate") || r.State().Failures < loggedFailures {
+		if !strings.Contains(r.log.String(), "failed to renew certificate") || r.State().Failures < loggedFailures {
 			t.Error("nothing shows the failures")
 		}
 		time.Sleep(11 * time.Minute)

@@ -28,7 +28,7 @@ const (
 )
 
 // errNoData means that a connection has ended before its first byte, as the probe of a port does.
-var errNoData = errors.New("the connection has ended without data")
+var errNoData = errors.New("connection closed before any data was received")
 
 // open finds out who the caller is, and returns an error unless the server admits it.
 func (c *Incoming) open(ctx context.Context) error {
@@ -74,8 +74,8 @@ func (c *Incoming) readStart() ([]byte, error) {
 	n, err := io.ReadAtLeast(c.raw, first, 1)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, fmt.Errorf("the caller has sent nothing for %s; "+
-			"if it waits for the server to speak first, it needs an identity", timeout)
+		return nil, fmt.Errorf("no data received from caller within %s; "+
+			"for server-first protocols, the caller must have an mTLS identity", timeout)
 	case err != nil:
 		return nil, errNoData
 	}

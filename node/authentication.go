@@ -42,7 +42,7 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 	case len(sent.Chain) > 0:
 		identity, err := n.config.Access.Identify(sent.Chain, auth.RoleOperator)
 		if err != nil {
-			err = fmt.Errorf("%w: %w; send a token or the certificate of an operator", api.ErrUnauthorized, err)
+			err = fmt.Errorf("%w: %w; use a token or an operator certificate", api.ErrUnauthorized, err)
 			return c, n.refuse(c, err)
 		}
 		c.operator = printable(identity.Name)
@@ -55,10 +55,10 @@ func (n *Node) Authenticate(ctx context.Context, c Caller, sent Credentials, rea
 
 var (
 	errNoCredentials = fmt.Errorf(
-		"%w: this cluster is secure: a request needs a token (in the header Authorization: Bearer)",
+		"%w: this cluster requires a token; send it in the Authorization: Bearer header",
 		api.ErrUnauthorized)
 	errUnknownToken = fmt.Errorf(
-		"%w: the token is wrong, or it was revoked; ask an operator for a new one",
+		"%w: token is invalid or has been revoked; ask an operator for a new one",
 		api.ErrUnauthorized)
 )
 
@@ -87,9 +87,10 @@ func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.
 	case !caughtUpOnce:
 		return nil, n.notCaughtUp()
 	case errors.Is(n.log.FollowError(), fault.ErrNoLeader):
-		return nil, fmt.Errorf("%w; this node has no leader, so it may also lack a token that is new", errUnknownToken)
+		return nil, fmt.Errorf("%w; note that this node has no leader and may not know about recently created tokens",
+			errUnknownToken)
 	default:
-		return nil, fmt.Errorf("this node does not know the token, and can't catch up: %w", err)
+		return nil, fmt.Errorf("token is unknown to this node, which cannot catch up with the cluster: %w", err)
 	}
 }
 
@@ -141,6 +142,6 @@ func (n *Node) checkCredentials(c Caller) error {
 }
 
 func errExpired(token *auth.Token) error {
-	return fmt.Errorf("%w: the token has expired at %s; ask an operator for a new one",
+	return fmt.Errorf("%w: token expired at %s; ask an operator for a new one",
 		api.ErrUnauthorized, time.Unix(0, token.ExpiresAt).UTC().Format(time.RFC3339))
 }

@@ -86,7 +86,7 @@ func TestNodeCatchesUpBeforeItRefusesAToken(t *testing.T) {
 		time.AfterFunc(300*time.Millisecond, c.follower.Resume)
 		callerAt(t, c.follower, c.newToken(t, "web"))
 		flood.Wait()
-		if n, lines := rounds.Load(), strings.Count(log.String(), "refused"); n > 41 || lines < 30 || lines > 32 {
+		if n, lines := rounds.Load(), strings.Count(log.String(), "access denied"); n > 41 || lines < 30 || lines > 32 {
 			t.Errorf("2,000 wrong tokens in 2 s have caused %d rounds and %d lines, want 20 rounds a second and "+
 				"about 31 lines", n, lines)
 		}

@@ -102,7 +102,7 @@ func (n *Node) authorize(c Caller, permission auth.Permission, service string) e
 	if n.allows(c, permission, service) {
 		isPrivileged := permission == auth.Operator || permission == auth.Backup
 		if isPrivileged && n.config.Access != nil {
-			n.privilegedLog.InfoContext(c.LogContext(), "a privileged call was made",
+			n.privilegedLog.InfoContext(c.LogContext(), "privileged call",
 				"call", c.Call, "by", c.identity(), "from", c.Address)
 		}
 		return nil
@@ -110,9 +110,11 @@ func (n *Node) authorize(c Caller, permission auth.Permission, service string) e
 
 	service = printable(service) // The name has not been validated yet.
 	missing := permission.WithAdvice(service)
-	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s lacks the permission: %s", c.identity(), missing))
+	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s is missing a required permission: %s",
+		c.identity(), missing))
 	if c.isAnonymous() {
-		refusal = api.NewProblem(api.CodeUnauthorized, "the request needs a token with the permission: "+missing)
+		refusal = api.NewProblem(api.CodeUnauthorized, "this request requires a token with the following permission: "+
+			""+missing)
 	}
 	refusal.Needs = permission.On(service)
 	return n.refuse(c, refusal)
@@ -159,7 +161,7 @@ func (n *Node) authorizeOperator(ctx context.Context, c Caller) error {
 // refuse logs an error if it is a refusal, and returns it. The error may be nil.
 func (n *Node) refuse(c Caller, err error) error {
 	if errors.Is(err, api.ErrUnauthorized) || errors.Is(err, api.ErrForbidden) {
-		n.refusalLog.WarnContext(c.LogContext(), "a call was refused",
+		n.refusalLog.WarnContext(c.LogContext(), "access denied",
 			"call", c.Call, "by", cmp.Or(c.identity(), "anonymous"), "from", c.Address, "reason", err)
 	}
 	return err

@@ -35,7 +35,7 @@ func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.
 	noQuorum := errors.Is(err, fault.ErrNoLeader) || errors.Is(err, fault.ErrTimeout)
 	staleWouldWork := c.Linearizable && n.Applied() > 0
 	if noQuorum && staleWouldWork {
-		const advice = "to save the state of this node, which may miss writes, use --stale or the parameter stale"
+		const advice = "use the stale parameter to save this node's local state, which may be missing recent writes"
 		err = fmt.Errorf("%w; %s", err, advice)
 	}
 	if err != nil {
@@ -81,7 +81,7 @@ func (n *Node) Restore(
 
 	services := len(summary.Services)
 	log := n.config.Logger.With("instances", summary.Instances, "services", services, "bytes", summary.Bytes)
-	log.InfoContext(ctx, "restoring a snapshot",
+	log.InfoContext(ctx, "restoring snapshot",
 		"by", caller.describe(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
@@ -89,9 +89,9 @@ func (n *Node) Restore(
 	restored, err := fsm.Restore(ctx, n.propose, options, snapshot, summary.SHA256)
 
 	// A restore belongs in the audit log, because it can bring back revoked tokens.
-	n.logChange(caller, err, "the snapshot was restored", "index", restored.Index)
+	n.logChange(caller, err, "snapshot restored", "index", restored.Index)
 	if err != nil {
-		log.WarnContext(ctx, "the snapshot was not restored", "error", err)
+		log.WarnContext(ctx, "failed to restore snapshot", "error", err)
 		return api.RestoreResponse{}, err
 	}
 	return api.RestoreResponse{
@@ -112,5 +112,5 @@ func inspect(snapshot io.ReadSeeker) (fsm.Summary, error) {
 	if _, readFailed := errors.AsType[*fs.PathError](err); readFailed {
 		return summary, err
 	}
-	return summary, invalid("body", "is not a complete snapshot: %v; nothing was changed", err)
+	return summary, invalid("body", "invalid or incomplete snapshot: %v; nothing was changed", err)
 }

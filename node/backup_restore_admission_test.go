@@ -41,7 +41,7 @@ func TestRestoreRejectsInvalidSnapshot(t *testing.T) {
 		"text":     []byte("no snapshot"),
 	} {
 		_, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(body))
-		if !errors.Is(err, registry.ErrInvalid) || !strings.Contains(err.Error(), "not a complete snapshot") {
+		if !errors.Is(err, registry.ErrInvalid) || !strings.Contains(err.Error(), "incomplete snapshot") {
 			t.Errorf("%s: got %v, want an invalid request", name, err)
 		}
 	}

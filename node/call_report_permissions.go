@@ -39,7 +39,7 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 	}
 	if window > callreport.Window {
 		return api.CallList{}, invalid(api.ParamWindow,
-			"must be at most %s, because nodes keep no older reports", registry.Duration(callreport.Window))
+			"must be at most %s, because older reports are not retained", registry.Duration(callreport.Window))
 	}
 
 	state := n.state()
@@ -78,7 +78,7 @@ func isRetired(state *catalog.State, service, version string) bool {
 func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string) (api.CallSeries, error) {
 	if len(services) == 0 || len(services) > calls.MaxSeries {
 		return api.CallSeries{}, invalid(api.ParamService,
-			"must be given 1 to %d times, not %d", calls.MaxSeries, len(services))
+			"must be specified 1 to %d times, not %d", calls.MaxSeries, len(services))
 	}
 	for _, service := range services {
 		if !registry.ValidName(service) {

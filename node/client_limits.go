@@ -120,7 +120,7 @@ func (l *limits) metrics() []prometheus.Collector {
 	}
 	for _, memory := range []*quota.Memory{l.requests.memory, l.heartbeats.memory, l.headers, l.watches} {
 		metrics = append(metrics, metric.Refusals(memory.Name, memory.Refusals),
-			metric.Gauge("muster_client_memory_bytes", "Memory that clients have reserved on this node.",
+			metric.Gauge("muster_client_memory_bytes", "Bytes of memory reserved by clients on this node.",
 				prometheus.Labels{"limit": memory.Name}, func() float64 { return float64(memory.Used()) }))
 	}
 	return metrics
@@ -178,7 +178,7 @@ func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context)
 	return n.compute(ctx, c, n.limits.of(c).maxWait, work)
 }
 
-var errFilterTime = fmt.Errorf("%w: limit filter_time: the filter has run for %s; use a simpler filter",
+var errFilterTime = fmt.Errorf("%w (limit filter_time): filter evaluation took longer than %s; use a simpler filter",
 	api.ErrRateLimited, maxFilterTime)
 
 // compute is like [Node.Compute]. A maxWait of 0 waits until ctx ends.

@@ -22,7 +22,7 @@ func (v View) authorizeFound(permission auth.Permission, service string) error {
 		return v.node.authorize(v.caller, permission, service)
 	}
 	detail := fmt.Sprintf(
-		"the call needs %s on another service, which uses this ID or host; choose another ID or name", permission)
+		"request requires %s on another service that uses this ID or host; choose a different ID or name", permission)
 	return v.node.refuse(v.caller, api.NewProblem(api.CodeForbidden, detail))
 }
 

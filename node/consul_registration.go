@@ -16,7 +16,7 @@ import (
 func (e *Edit) Register(i registry.Instance, keepChecks bool) error {
 	i = i.Normalize()
 	if i.Service == registry.HostService {
-		return invalid("service", "%q is reserved for the records of hosts", i.Service)
+		return invalid("service", "%q is reserved for host records", i.Service)
 	}
 	if err := e.Hosts.view.node.authorize(e.Hosts.view.caller, auth.Write, i.Service); err != nil {
 		return err
@@ -149,7 +149,7 @@ func (e *Edit) SetRecord(host Host, address string, metadata map[string]string, 
 	// A host that is named by an IP address must keep that address. Otherwise a client could
 	// redirect the calls to instances that register from that address later.
 	if !consulhost.IsNamed(host.Key) && canonicalHost(address) != host.Key {
-		return host, invalid("address", "must be %s, because this is the name of the node", host.Key)
+		return host, invalid("address", "must be %s to match the node name", host.Key)
 	}
 	record := e.Record(host)
 	record.Address = address

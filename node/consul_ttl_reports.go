@@ -32,7 +32,7 @@ func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report
 		case i == nil:
 			return registry.ErrCheckNotFound
 		case i.Check(id).TTL == 0:
-			return fmt.Errorf("%w: the check has no TTL", fault.ErrConflict)
+			return fmt.Errorf("%w: check is not a TTL check", fault.ErrConflict)
 		}
 		e.updates = append(e.updates, reportOn(i, id, report))
 		return nil

@@ -62,7 +62,7 @@ func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error
 			return err
 		}
 	}
-	return fmt.Errorf("%w: other writes have changed the same instances %d times; try again",
+	return fmt.Errorf("%w: gave up after %d conflicts with concurrent writes to the same instances; try again",
 		fault.ErrOverloaded, maxEditTries)
 }
 

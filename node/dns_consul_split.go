@@ -33,10 +33,10 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 func reasonToHide(policy *registry.Policy, rank versionrank.Rank) string {
 	switch {
 	case rank == versionrank.Capped:
-		return "its version is in the first step of its rollout; see 'muster rollout status'"
+		return "this version is a canary in the first step of a rollout; see 'muster rollout status'"
 	case len(policy.Split) == 0:
-		return "its version was rolled back; see 'muster rollout status'"
+		return "this version was rolled back; see 'muster rollout status'"
 	default:
-		return "its version has a share of 0; see 'muster split'"
+		return "this version has a 0% share of the traffic split; see 'muster split'"
 	}
 }

@@ -80,14 +80,14 @@ func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat)
 	case err != nil:
 		return err
 	case len(response.Conflict) > 0:
-		return fmt.Errorf("%w: %q of service %q; stop sending heartbeats for it",
+		return fmt.Errorf("%w: instance %q of service %q; stop sending heartbeats for it",
 			registry.ErrSuperseded, h.ID, h.Service)
 	case len(response.Missing) > 0:
 		// The leader does not know the instance. This node may still have it in an older state.
 		if _, err := n.state().Instance(h.Service, h.ID); err != nil {
 			return err
 		}
-		return fmt.Errorf("%w: %q of service %q", registry.ErrInstanceNotFound, h.ID, h.Service)
+		return fmt.Errorf("%w: %q in service %q", registry.ErrInstanceNotFound, h.ID, h.Service)
 	}
 	return nil
 }
@@ -171,7 +171,7 @@ func validateHeartbeat(h api.Heartbeat) error {
 	case !registry.ValidName(h.ID):
 		return invalid("id", "%q is not a valid name", h.ID)
 	case len(h.Digest) > api.MaxDigest:
-		return invalid("digest", "is longer than %d characters; use the value of the header %s",
+		return invalid("digest", "must be at most %d characters; use the value of the %s header",
 			api.MaxDigest, api.HeaderDigest)
 	}
 	return registry.ValidateRegistrationID(h.RegistrationID)

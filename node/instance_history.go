@@ -60,7 +60,8 @@ func (v View) HistoryEvents(q history.Query) (api.HistoryEventList, error) {
 		return api.HistoryEventList{}, err
 	}
 	slices.Reverse(found.Records)
-	list := timeline.Events(found.Records, timeline.Period{Since: q.Since, Until: q.Until}, cmp.Or(q.Limit, defaultEvents))
+	period := timeline.Period{Since: q.Since, Until: q.Until}
+	list := timeline.Events(found.Records, period, cmp.Or(q.Limit, defaultEvents))
 	list.Index = v.Index()
 	if found.CompleteSince.After(q.Since) {
 		list.CompleteSince = new(found.CompleteSince.UTC())

@@ -98,7 +98,7 @@ func TestFollowerThatIsBehindLogsAChangeOfAccessRules(t *testing.T) {
 		time.AfterFunc(time.Second, behind.Resume)
 		allow(behind, "*")
 		allow(behind, "*")
-		if n := strings.Count(log.String(), "access rules were changed"); n != 1 {
+		if n := strings.Count(log.String(), "access rules changed"); n != 1 {
 			t.Errorf("got %d lines about the change, want 1:\n%s", n, log)
 		}
 	})

@@ -19,7 +19,7 @@ func (v View) Policy(service string) (*registry.Policy, error) {
 	if p := v.state.Policy(service); p != nil {
 		return p, nil
 	}
-	return nil, fmt.Errorf("%w: service %q has none", registry.ErrPolicyNotFound, service)
+	return nil, fmt.Errorf("%w for service %q", registry.ErrPolicyNotFound, service)
 }
 
 // Policies returns the policies of all services, including services without instances.
@@ -65,7 +65,7 @@ func (n *Node) ChangePolicy(
 	result, err := n.proposeFor(ctx, caller, c, registry.MaxPolicyBytes)
 	keepsAccess := c.Policy.Access.String() == before.String() || (c.Delete && before.Enforced())
 	if setsAccess && !keepsAccess {
-		n.logChange(caller, err, "access rules were changed",
+		n.logChange(caller, err, "access rules changed",
 			"service", c.Policy.Service, "access", c.Policy.Access.String())
 	}
 	if err != nil {

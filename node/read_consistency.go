@@ -65,10 +65,10 @@ func (n *Node) CheckCluster(expected string) error {
 	case expected == "" || expected == ours:
 		return nil
 	case ours == "":
-		return fmt.Errorf("%w: this node has not joined a cluster yet, and the request is for cluster %q",
+		return fmt.Errorf("%w: request is for cluster %q, but this node has not joined a cluster yet",
 			fault.ErrNotReady, expected)
 	default:
-		return fmt.Errorf("%w: the request is for cluster %q, and this node belongs to cluster %q",
+		return fmt.Errorf("%w: request is for cluster %q, but this node belongs to cluster %q",
 			fault.ErrConflict, expected, ours)
 	}
 }
@@ -92,7 +92,7 @@ func (n *Node) view(caller Caller, c Consistency, confirmedAt time.Time) (View, 
 	}
 	if c.MaxStale != nil && age > *c.MaxStale {
 		return View{Age: age}, fmt.Errorf(
-			"%w: the state of this node may be %s old, and the limit is %s; ask another node%s",
+			"%w: this node's state may be up to %s old, exceeding the limit of %s%s; try another node",
 			fault.ErrTooStale, age.Round(time.Millisecond), *c.MaxStale, n.whyBehind())
 	}
 	if err := n.machine.Healthy(); err != nil {
@@ -115,8 +115,8 @@ func (n *Node) waitForConsistency(
 	ours := n.ClusterID()
 	bothKnown := c.Cluster != "" && ours != ""
 	if bothKnown && c.Cluster != ours {
-		return confirmedAt, fmt.Errorf("%w: the index belongs to cluster %q, and this node to cluster %q; "+
-			"start again without an index", fault.ErrConflict, c.Cluster, ours)
+		return confirmedAt, fmt.Errorf("%w: index is from cluster %q, but this node belongs to cluster %q; "+
+			"start over without an index", fault.ErrConflict, c.Cluster, ours)
 	}
 	if err := n.machine.Healthy(); err != nil {
 		return confirmedAt, err
@@ -154,7 +154,7 @@ func (n *Node) waitForMinIndex(ctx context.Context, caller Caller, c Consistency
 	defer cancel()
 	wait := min(c.Wait, maxWait)
 	return n.waitForIndex(ctx, c.MinIndex, wait, func() error {
-		return fmt.Errorf("%w: this node has applied index %d, but not %d, after %s%s",
+		return fmt.Errorf("%w: this node is at index %d and did not reach index %d within %s%s",
 			fault.ErrIndexNotReached, n.Applied(), c.MinIndex, wait, n.whyBehind())
 	})
 }
@@ -177,7 +177,7 @@ func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
 		}
 	}
 	return n.waitForIndex(ctx, index, queryTimeout, func() error {
-		return fmt.Errorf("%w: a quorum has confirmed index %d, but this node has applied only %d after %s%s",
+		return fmt.Errorf("%w: a quorum confirmed index %d, but this node was still at index %d after %s%s",
 			fault.ErrTimeout, index, n.Applied(), queryTimeout, n.whyBehind())
 	})
 }
@@ -221,7 +221,7 @@ func (n *Node) notCaughtUp() error {
 		return err
 	}
 	return fmt.Errorf(
-		"%w: this node has not caught up with the cluster since its start; ask another node, or retry soon%s",
+		"%w: this node has not caught up with the cluster since it started%s; retry shortly or try another node",
 		fault.ErrNotReady, n.whyBehind())
 }
 

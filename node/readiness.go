@@ -28,7 +28,7 @@ func (n *Node) ready(followError error) error {
 	}
 	if access := n.config.Access; access != nil && access.CertificateError != nil {
 		if err := access.CertificateError(); err != nil {
-			return fmt.Errorf("%w: nobody can connect to this node, because %w", fault.ErrNotReady, err)
+			return fmt.Errorf("%w: clients cannot connect: %w", fault.ErrNotReady, err)
 		}
 	}
 	if err := n.usable(); err != nil {
@@ -38,7 +38,7 @@ func (n *Node) ready(followError error) error {
 		return followError
 	}
 	if _, known := n.log.Age(); !known {
-		return fmt.Errorf("%w: the node is catching up and has applied index %d", fault.ErrNotReady, n.Applied())
+		return fmt.Errorf("%w: node is still catching up (applied index %d)", fault.ErrNotReady, n.Applied())
 	}
 	return n.log.VoteError()
 }

@@ -38,7 +38,7 @@ func (n *Node) relayTo(raftID string, timeout time.Duration) rpc.Sender {
 		}
 		node, isMember := n.peers.NodeNames()[raftID]
 		if !isMember {
-			return nil, fmt.Errorf("%w: %q is not a member of the cluster of the node that responds",
+			return nil, fmt.Errorf("%w: %q is not a member of this node's cluster",
 				fault.ErrNodeNotFound, raftID)
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
@@ -51,7 +51,7 @@ func (n *Node) relayTo(raftID string, timeout time.Duration) rpc.Sender {
 		// The error is not wrapped, because an error of the connection must not decide the code
 		// that the caller gets.
 		reason := err.Error()
-		err = fmt.Errorf("%w: the call was relayed to %s, which does not respond: %s",
+		err = fmt.Errorf("%w: request was relayed to node %s, which did not respond: %s",
 			fault.ErrTimeout, node, reason)
 		return nil, fault.Unknown(err)
 	}

@@ -84,15 +84,16 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 	hasBaseline := r.BaselineHealthy > 0
 	switch {
 	case isRunning && !isHealthy && !hasBaseline:
-		r.Warning = "the rollout is paused, because neither the canary nor the baseline has a healthy instance"
+		r.Warning = "the rollout is paused because neither the canary nor the baseline has a healthy instance"
 	case isRunning && !isHealthy:
-		r.Warning = "the rollout is paused, because the canary has no healthy instance"
+		r.Warning = "the rollout is paused because the canary has no healthy instance"
 	case isRunning && !hasBaseline:
-		r.Warning = "the rollout is paused, because the baseline has no healthy instance; the canary gets all calls"
+		r.Warning = "the rollout is paused because the baseline has no healthy instance; " +
+			"the canary is receiving all traffic"
 	case record.State.Accepted() && !isHealthy:
 		r.Warning = record.Version + " has no healthy instance"
 	case record.State == registry.RolloutRolledBack && isHealthy && !hasAlternative(p.Rollouts, versions):
-		r.Warning = record.Version + " still gets calls, because no accepted version is healthy"
+		r.Warning = record.Version + " is still receiving traffic because no accepted version is healthy"
 	}
 	return r
 }

@@ -18,7 +18,7 @@ func (n *Node) IssueCertificate(
 ) (issued auth.IssuedCertificate, err error) {
 	if n.config.Access == nil || n.config.Access.SignService == nil {
 		return issued, fmt.Errorf(
-			"%w: identities need a secure cluster: start its nodes with --tls-dir, or try 'muster dev --secure'",
+			"%w: service identities require a secure cluster; start the nodes with the tls-dir setting",
 			fault.ErrConflict)
 	}
 	if age, known := n.log.Age(); !known || age > maxTokenAge {

@@ -8,7 +8,7 @@ import (
 )
 
 // ErrShuttingDown is the error of calls that [Node.BeginShutdown] has ended.
-var ErrShuttingDown = fmt.Errorf("%w: the node is stopping; ask another one", fault.ErrNotReady)
+var ErrShuttingDown = fmt.Errorf("%w: node is shutting down; try another node", fault.ErrNotReady)
 
 // BeginShutdown makes the node not ready, and ends all calls that may take long: watches, waiting
 // reads, drains and restores. Other calls still work, so that front ends can finish their requests.

@@ -24,7 +24,8 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	}
 	if n.config.Access == nil {
 		// An attacker could create a token now, and use it after TLS and tokens are enabled.
-		err := fmt.Errorf("%w: an insecure cluster uses no tokens; start its nodes with --tls-dir", fault.ErrConflict)
+		err := fmt.Errorf("%w: tokens require a secure cluster; start the nodes with the tls-dir setting",
+			fault.ErrConflict)
 		return api.CreatedToken{}, err
 	}
 
@@ -39,7 +40,7 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	}
 
 	err := n.changeTokens(ctx, fsm.CreateToken(token))
-	n.logChange(caller, err, "a token was created", "name", token.Name, "id", token.ID())
+	n.logChange(caller, err, "token created", "name", token.Name, "id", token.ID())
 	if err != nil {
 		return api.CreatedToken{}, err
 	}

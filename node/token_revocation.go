@@ -30,11 +30,11 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 	}
 	token := n.machine.Tokens().Get(id)
 	if token == nil {
-		return api.Token{}, fmt.Errorf("%w: no token has the id %s; it may have been revoked already",
+		return api.Token{}, fmt.Errorf("%w: unknown ID %s; the token may already have been revoked",
 			api.ErrTokenNotFound, id)
 	}
 	err := n.changeTokens(ctx, revoke)
-	n.logChange(caller, err, "a token was revoked", "name", token.Name, "id", id)
+	n.logChange(caller, err, "token revoked", "name", token.Name, "id", id)
 	if err != nil {
 		return api.Token{}, err
 	}

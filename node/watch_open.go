@@ -46,14 +46,14 @@ type WatchRequest struct {
 func (r WatchRequest) validate() error {
 	switch {
 	case r.All && len(r.Services) > 0:
-		return invalid(api.ParamAll, "can't be combined with %s", api.ParamService)
+		return invalid(api.ParamAll, "cannot be combined with %s", api.ParamService)
 	case r.All && r.Checksum:
-		return invalid(api.ParamAll, "can't be combined with %s", api.ParamChecksum)
+		return invalid(api.ParamAll, "cannot be combined with %s", api.ParamChecksum)
 	case !r.All && len(r.Services) == 0:
-		return invalid(api.ParamService, "is missing: name one or more services, or set %s=true", api.ParamAll)
+		return invalid(api.ParamService, "is required; specify one or more services, or set %s=true", api.ParamAll)
 	case len(r.Services) > maxWatchedServices:
 		return invalid(api.ParamService,
-			"is given %d times, but a watch can name %d services; use %s=true or several watches",
+			"specified %d times, but a watch is limited to %d services; use %s=true or open several watches",
 			len(r.Services), maxWatchedServices, api.ParamAll)
 	}
 	for _, name := range r.Services {

@@ -89,7 +89,7 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	}
 	result := WriteResult{Index: committed.Index, Results: committed.Results}
 	if len(result.Results) != len(r.Operations) {
-		return WriteResult{}, fault.Unknown(fmt.Errorf("the leader returned %d results for %d operations",
+		return WriteResult{}, fault.Unknown(fmt.Errorf("leader returned %d results for %d operations",
 			len(result.Results), len(r.Operations)))
 	}
 
@@ -199,14 +199,14 @@ func (r WriteRequest) validate() error {
 	}
 	switch count := len(r.Operations); {
 	case !r.fromEdit && slices.ContainsFunc(r.Operations, changesHost):
-		return invalid("service", "%q is reserved for the hosts of Consul's API", registry.HostService)
+		return invalid("service", "%q is reserved for hosts registered through the Consul API", registry.HostService)
 	case len(r.Key) > api.MaxIdempotencyKey || strings.ContainsFunc(r.Key, invisible):
 		return invalid(api.HeaderIdempotencyKey,
-			"must have 1 to %d visible ASCII characters, such as a UUID", api.MaxIdempotencyKey)
+			"must be 1 to %d visible ASCII characters, such as a UUID", api.MaxIdempotencyKey)
 	case r.Drain > api.MaxDrain:
 		return invalid(api.ParamDrain, "must be at most %s, not %s", api.MaxDrain, r.Drain)
 	case r.Drain > 0 && count > 1:
-		return invalid(api.ParamDrain, "needs a single operation, not %d", count)
+		return invalid(api.ParamDrain, "requires exactly one operation, got %d", count)
 	}
 	return nil
 }

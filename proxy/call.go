@@ -124,10 +124,10 @@ func (c *call) roundTrip() (response *http.Response, err error) {
 
 func (c *call) send(service, host string) (*http.Response, error) {
 	if scheme := c.in.URL.Scheme; !slices.Contains([]string{"", "http", "ws"}, scheme) {
-		return nil, fmt.Errorf("%w: its scheme is %q: use http or ws, or CONNECT for TLS", errUnsupported, scheme)
+		return nil, fmt.Errorf("%w: scheme %q is not http or ws; use CONNECT for TLS", errUnsupported, scheme)
 	}
 	if c.in.URL.Opaque != "" { // It would go to the instance as it is, and could name another host there.
-		return nil, fmt.Errorf("%w: its target is neither a path nor a URL with a host", errUnsupported)
+		return nil, fmt.Errorf("%w: request target must be a path or a URL with a host", errUnsupported)
 	}
 	r := c.newRequest(withDestination(c.ctx, service), host)
 	if err := prepareBody(r); err != nil {

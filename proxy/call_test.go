@@ -73,7 +73,7 @@ func TestLaterRequestOfAConnectionIsDeliveredAndThenCanceled(t *testing.T) {
 		conn := dial(t, f.address)
 		f.read(conn.send("GET / HTTP/1.1\r\nHost: payments\r\n\r\n").response()).want("")
 		must(t, conn.send("POST / HTTP/1.1\r\nHost: payments\r\n\r\n").conn.CloseWrite())
-		f.read(conn.response()).wantError(http.StatusBadGateway, "http_request_error", "the caller has closed")
+		f.read(conn.response()).wantError(http.StatusBadGateway, "http_request_error", "caller closed")
 		select {
 		case <-canceled:
 		case <-time.After(waitLimit):

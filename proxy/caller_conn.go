@@ -36,7 +36,7 @@ func (l callerListener) Accept() (net.Conn, error) {
 		if err == nil {
 			return conn, nil
 		}
-		l.proxy.log.Warn("caller not admitted", "address", l.Addr(), "reason", err)
+		l.proxy.log.Warn("rejected downstream connection", "address", l.Addr(), "reason", err)
 		conn.reset()
 	}
 }

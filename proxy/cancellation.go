@@ -12,7 +12,7 @@ import (
 // wait for a response, so the request is delivered first. Therefore a call can't use the context of
 // its request.
 
-var errCallerLeft = fmt.Errorf("the caller has closed its side of the connection: %w", context.Canceled)
+var errCallerLeft = fmt.Errorf("caller closed the connection: %w", context.Canceled)
 
 // cancellation cancels a call when its caller has left and its request is delivered.
 type cancellation struct {

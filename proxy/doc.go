@@ -1,20 +1,22 @@
-// Package proxy gives applications in any language the mesh. A [Proxy] accepts HTTP requests and
-// TCP connections, and passes them to instances of services.
+// Package proxy makes the service mesh available to applications written in any language. A [Proxy]
+// accepts HTTP requests and TCP connections and forwards them to service instances.
 //
-// Package client/mesh chooses the instances, retries, breaks circuits and takes part in drains.
-// This package only translates between it and the caller's connection, so a call behaves like one
-// of the Go SDK. docs/guides/proxy.md describes it for users.
+// Load balancing, retries, circuit breaking and draining are handled by the client/mesh package.
+// This package only adapts the downstream connection to it, so a proxied call behaves like a call
+// made with the Go SDK. See docs/guides/proxy.md for the user guide.
 //
-// The rule is that what works directly works through the proxy, with the same result.
-// direct_test.go compares the two. The exception is a caller that closes its side of an HTTP
-// connection: it has canceled its call.
+// The proxy is meant to be transparent: anything that works over a direct connection should produce
+// the same result through the proxy, which direct_test.go verifies. The one exception is that a
+// caller that half-closes an HTTP connection is considered to have canceled its call.
 //
-//   - http_port.go has the rules of the general port and of ingress ports.
-//   - route.go decides where a request goes, and tunnel.go joins TCP connections.
-//   - own_address.go and prohibited_addresses.go say where the proxy does not connect.
-//   - call.go passes on a request, and response.go its response. grpc.go has what only gRPC needs.
-//   - instance_conn.go speaks HTTP/1 to an instance, on a connection that the mesh has chosen.
-//     upload.go adds streamed request bodies and early responses.
-//   - cancellation.go ends a call whose caller has left.
-//   - mtls_forwarder.go is the called side: a [Forwarder] accepts mutual TLS for an application.
+//   - http_port.go defines the behavior of the general port and of ingress ports.
+//   - route.go routes requests, and tunnel.go relays TCP connections.
+//   - own_address.go and prohibited_addresses.go define the addresses that the proxy refuses to
+//     dial.
+//   - call.go forwards requests, and response.go forwards responses. grpc.go contains the
+//     gRPC-specific handling.
+//   - instance_conn.go speaks HTTP/1 to an upstream instance over a connection selected by the
+//     mesh. upload.go adds support for streamed request bodies and early responses.
+//   - cancellation.go cancels a call when its caller disconnects.
+//   - mtls_forwarder.go handles inbound traffic: a [Forwarder] terminates mTLS for an application.
 package proxy

@@ -21,12 +21,12 @@ import (
 
 // Why the proxy does not pass on a request.
 var (
-	errNoService   = errors.New("the request names no service")
-	errLoop        = errors.New("the request has passed too many proxies")
-	errOwnAddress  = errors.New("this is an address of the proxy itself")
-	errProhibited  = errors.New("a proxy for other machines does not connect to this address")
-	errUnsupported = errors.New("the proxy can't pass on this request")
-	errRequestBody = errors.New("the body of the request can't be read")
+	errNoService   = errors.New("request does not specify a service")
+	errLoop        = errors.New("too many proxy hops")
+	errOwnAddress  = errors.New("destination is the proxy's own address")
+	errProhibited  = errors.New("destination not allowed for a proxy that serves remote clients")
+	errUnsupported = errors.New("unsupported request")
+	errRequestBody = errors.New("failed to read request body")
 )
 
 // proxyError is an error type of RFC 9209, section 2.3, with the status that the proxy returns. The

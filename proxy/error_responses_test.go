@@ -46,8 +46,8 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		{"http://closing", 502, "connection_terminated", "instance c1"},
 		{"http://babbling", 502, "http_protocol_error", "malformed"},
 		{"http://127.0.0.1:1", 502, "connection_refused", "host 127.0.0.1:1"},
-		{"ftp://closing", 502, "http_request_error", "use http"},
-		{"http:http://other", 502, "http_request_error", "neither a path"},
+		{"ftp://closing", 502, "http_request_error", "use CONNECT"},
+		{"http:http://other", 502, "http_request_error", "must be a path"},
 	} {
 		f.read(dial(t, f.address).send("GET "+test.target+"/ HTTP/1.1\r\nHost: closing\r\n\r\n").response()).
 			wantError(test.status, test.name, test.cause)
@@ -57,7 +57,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 func TestTryTimeoutIs504(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.TryTimeout = 50 * time.Millisecond })
 	f.instance("p1", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	f.get("http://payments/").wantError(http.StatusGatewayTimeout, "http_response_timeout", "no response in time")
+	f.get("http://payments/").wantError(http.StatusGatewayTimeout, "http_response_timeout", "try timed out")
 }
 
 // These errors can't be caused on loopback, or only slowly.

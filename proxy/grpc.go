@@ -145,7 +145,7 @@ func (b *grpcBody) receive(scratch []byte) {
 // grpcStatusAfter returns the status for a response body that has broken off.
 func (c *call) grpcStatusAfter(cause error) http.Header {
 	instance := c.forMesh.Instance // HTTP/2 never goes to another host.
-	err := fmt.Errorf("the response of instance %s of %s broke off: %w", instance.ID, instance.Service, cause)
+	err := fmt.Errorf("response from instance %s of %s was interrupted: %w", instance.ID, instance.Service, cause)
 	c.logBreak(err)
 	return c.caller.port.grpcStatus(outcome.OfRoundTrip(err).AsError())
 }

@@ -365,7 +365,7 @@ func TestIngressWorksWhileTheRegistryIsDown(t *testing.T) {
 
 func TestIngressNeedsAService(t *testing.T) {
 	_, err := Start(Config{Ingress: map[*net.TCPListener]string{listen(t, "127.0.0.1:0"): "localhost"}})
-	if !strings.Contains(fmt.Sprint(err), "not the host of a service") {
+	if !strings.Contains(fmt.Sprint(err), "invalid ingress target") {
 		t.Errorf("got %v, want a refusal", err)
 	}
 }

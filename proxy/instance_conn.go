@@ -194,7 +194,7 @@ func (c *instanceConn) readResponse(r *http.Request) (*http.Response, error) {
 	response, err := http.ReadResponse(c.reader, r)
 	switch {
 	case err != nil && c.limit.N <= 0:
-		return nil, fmt.Errorf("the headers of the response exceed %d bytes", maxResponseHeader)
+		return nil, fmt.Errorf("response headers exceed %d bytes", maxResponseHeader)
 	case err != nil:
 		return nil, err
 	case response.StatusCode < http.StatusContinue:

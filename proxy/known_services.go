@@ -111,10 +111,10 @@ func (s *services) lookUp(ctx context.Context, service string) error {
 	switch _, err := s.client.DiscoverWith(ctx, service, client.Any()); {
 	case errors.Is(err, registry.ErrServiceNotFound):
 		s.reportUnknown(service)
-		return fmt.Errorf("%w: no instance of %s is registered; 'muster services' lists the names",
+		return fmt.Errorf("%w: no instance of %s is registered; run 'muster services' to list services",
 			registry.ErrServiceNotFound, service)
 	case err != nil:
-		return fmt.Errorf("ask the registry for the service %s: %w", service, err)
+		return fmt.Errorf("look up service %s: %w", service, err)
 	default:
 		return nil
 	}
@@ -140,16 +140,17 @@ func (s *services) keepCached(ctx context.Context, service string, log *slog.Log
 	s.admitted[service] = &usage{always: true}
 	s.mu.Unlock()
 
-	const advice = "check the name with 'muster services'; for a tag, write TAG.NAME.service.muster"
+	const advice = "check the name with 'muster services'; to select a tag, use TAG.NAME.service.muster"
 	isFirst := true
 	for snapshot, err := range s.client.Watch(ctx, service) { // The watch continues after errors.
 		isEmpty := err == nil && len(snapshot.Instances) == 0
 		switch {
 		case errors.Is(err, client.ErrForbidden):
-			log.ErrorContext(ctx, "the token may not read the service of a port",
-				"service", service, "advice", advice, "error", err)
+			log.ErrorContext(ctx, "token is not allowed to read the listener's target service",
+				"service", service, "hint", advice, "error", err)
 		case isFirst && isEmpty:
-			log.WarnContext(ctx, "the service of a port has no instances yet", "service", service, "advice", advice)
+			log.WarnContext(ctx, "listener's target service has no instances yet",
+				"service", service, "hint", advice)
 		}
 		isFirst = false
 	}

@@ -42,7 +42,7 @@ func TestCallsContinueWhileTheRegistryIsDown(t *testing.T) {
 
 	f.registry.Stop()
 	f.get("http://payments/").want("paid")
-	f.get("http://orders/").wantError(http.StatusServiceUnavailable, "destination_unavailable", "ask the registry")
+	f.get("http://orders/").wantError(http.StatusServiceUnavailable, "destination_unavailable", "look up service")
 	f.get("http://payments/").want("paid")
 }
 

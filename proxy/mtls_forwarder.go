@@ -77,7 +77,7 @@ func StartForwarder(ctx context.Context, config ForwarderConfig) (*Forwarder, er
 func (f *Forwarder) Check(ctx context.Context) error {
 	l := f.listener.Load()
 	if l == nil {
-		return fmt.Errorf("the application must listen at %s, and not at %s", f.config.Application, f.config.Listen)
+		return fmt.Errorf("the application must listen on %s, not on %s", f.config.Application, f.config.Listen)
 	}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -124,8 +124,8 @@ func (f *Forwarder) followApplication(ctx context.Context) {
 	for f.awaitApplication(ctx) {
 		l, err := f.listen(ctx)
 		for err != nil {
-			f.log.ErrorContext(ctx, "the port of the instance can't be opened; "+
-				"the application must listen only at the address of --forward", "error", err)
+			f.log.ErrorContext(ctx, "failed to listen on instance port", "error", err,
+				"forward", f.config.Application, "hint", "the application must listen only on the forward address")
 			if !concurrent.Sleep(ctx, time.Second) {
 				return
 			}
@@ -164,7 +164,7 @@ func (f *Forwarder) serve(ctx context.Context, l *mtls.Listener) {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil:
-			f.log.WarnContext(ctx, "can't accept a connection", "error", err)
+			f.log.WarnContext(ctx, "failed to accept connection", "error", err)
 			concurrent.Receive(ctx, retries)
 		default:
 			f.running.Go(func() { f.forward(caller, closePort) })
@@ -178,7 +178,7 @@ func (f *Forwarder) forward(caller *mtls.Incoming, closePort func()) {
 	application, err := dialer.DialContext(f.lifetime, "tcp", f.config.Application.String())
 	if err != nil {
 		caller.Decline()
-		f.log.Warn("can't connect to the application", "error", err)
+		f.log.Warn("failed to connect to application", "error", err)
 		if f.config.WatchPort && errors.Is(err, syscall.ECONNREFUSED) {
 			closePort()
 		}

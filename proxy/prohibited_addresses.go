@@ -59,13 +59,13 @@ func (g *addressGuard) refresh(ctx context.Context) time.Duration {
 	defer g.mu.Unlock()
 	switch {
 	case err != nil:
-		g.loopbackErr = fmt.Errorf("%w: it is on loopback, and it is unknown whether the nodes are: %w",
+		g.loopbackErr = fmt.Errorf("%w: loopback address; cannot determine whether the cluster is also on loopback: %w",
 			errProhibited, err)
 	case nodesAreOnLoopback:
 		g.loopbackErr = nil
 	default:
-		g.loopbackErr = fmt.Errorf("%w: it is on loopback; register the instance at an address in the network, "+
-			"which is %s for this machine", errProhibited, local)
+		g.loopbackErr = fmt.Errorf("%w: loopback address; register the instance with a routable address "+
+			"(this machine's is %s)", errProhibited, local)
 	}
 
 	isOutage := err != nil && !errors.Is(err, client.ErrUnauthorized)
@@ -80,8 +80,8 @@ func (g *addressGuard) check(ctx context.Context, address netip.Addr) error {
 	isLoopback := !address.IsValid() // A target with only a port is on this machine.
 	for _, a := range ipaddr.Destinations(address) {
 		if a.IsLinkLocalUnicast() || ipaddr.IsMetadataService(a) {
-			return fmt.Errorf("%w: it is link-local, or the metadata service of a cloud; "+
-				"register the instance at an address in the network", errProhibited)
+			return fmt.Errorf("%w: link-local or cloud metadata address; "+
+				"register the instance with a routable address", errProhibited)
 		}
 		if a.IsLoopback() || a.IsUnspecified() { // As a target, both mean this machine.
 			isLoopback = true

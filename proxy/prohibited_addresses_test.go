@@ -50,12 +50,12 @@ func TestLoopbackFollowsTheNodes(t *testing.T) {
 			}
 		}
 
-		want("unknown whether the nodes are")
+		want("cannot determine whether")
 		answers <- "127.0.0.1"
 		time.Sleep(guardRetryInterval)
 		want("<nil>")
 		answers <- "192.0.2.7"
 		time.Sleep(guardRefreshInterval)
-		want("which is 192.0.2.7 for this machine")
+		want("this machine's is 192.0.2.7")
 	})
 }

@@ -138,7 +138,7 @@ type Proxy struct {
 func Start(c Config) (*Proxy, error) {
 	for _, target := range c.Ingress {
 		if _, isService := hostname.Service(target); !isService {
-			return nil, fmt.Errorf("the target %q of an ingress port is not the host of a service", target)
+			return nil, fmt.Errorf("invalid ingress target %q: must be a service host name", target)
 		}
 	}
 	ctx, abort := context.WithCancel(context.Background())
@@ -243,5 +243,5 @@ func (p *Proxy) recordEvent(e lb.Event) {
 	if e.Cause != nil {
 		fields = append(fields, "cause", e.Cause)
 	}
-	p.log.Info("balancing has changed", fields...)
+	p.log.Info("load balancer state changed", fields...)
 }

@@ -159,7 +159,7 @@ func (c *call) upgrade(r *http.Response) error {
 	protocol := r.Header.Get("Upgrade")
 	wasOffered := instance != nil && httpguts.HeaderValuesContainsToken(r.Request.Header["Upgrade"], protocol)
 	if !wasOffered || c.isUploading() {
-		err := fmt.Errorf("unexpected switch to the protocol %q", protocol)
+		err := fmt.Errorf("unexpected upgrade to protocol %q", protocol)
 		return hostError(r.Request.URL.Host, err)
 	}
 	caller, err := hijack(c.w)
@@ -193,6 +193,7 @@ func (c *call) breakOff(cause error) {
 // logBreak logs why a response broke off, unless its caller has left.
 func (c *call) logBreak(cause error) {
 	if c.in.Context().Err() == nil {
-		c.proxy.log.WarnContext(c.ctx, "a response broke off", "host", c.caller.hostFor(c.in), "error", cause)
+		c.proxy.log.WarnContext(c.ctx, "upstream response interrupted",
+			"host", c.caller.hostFor(c.in), "error", cause)
 	}
 }

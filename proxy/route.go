@@ -59,7 +59,7 @@ func (p *Proxy) serveOwnPage(w http.ResponseWriter, r *http.Request) {
 		p.metrics.handler.ServeHTTP(w, r)
 		return
 	}
-	const advice = "with http_proxy, use a URL such as http://payments/; without it, send 'Host: payments'"
+	const advice = "use a URL such as http://payments/ if http_proxy is set, or else send 'Host: payments'"
 	writeError(w, r, fmt.Errorf("%w: %s", errNoService, advice))
 }
 
@@ -73,7 +73,7 @@ func (p *Proxy) destination(ctx context.Context, r *http.Request) (service strin
 		hops += strings.Count(via, " "+proxyName)
 	}
 	if hops > maxHops {
-		return "", fmt.Errorf("%w: is the address of a proxy registered as an instance of %q?", errLoop, host)
+		return "", fmt.Errorf("%w: check whether a proxy's address is registered as an instance of %q", errLoop, host)
 	}
 	service, isService := hostname.Service(host)
 	if !isService {
@@ -93,11 +93,13 @@ func checkOtherHost(r *http.Request, host string) error {
 	hasHostInRequestLine := r.ProtoMajor == 1 && r.URL.Host != ""
 	switch {
 	case callerOf(r).port.isOnNetwork():
-		return fmt.Errorf("%w: %q is another host, and the proxy calls those only if it listens on loopback",
+		return fmt.Errorf("%w: %q is an external host; "+
+			"the proxy forwards to external hosts only when it is listening on loopback",
 			errNoService, host)
 	case !hasHostInRequestLine:
-		return fmt.Errorf("%w: %q is another host, and the proxy calls those only for clients with http_proxy; "+
-			"for requests from outside, use --ingress", errNoService, host)
+		return fmt.Errorf("%w: %q is an external host; "+
+			"the proxy forwards to external hosts only for clients that use http_proxy; "+
+			"use an ingress port for inbound traffic", errNoService, host)
 	default:
 		return nil
 	}

@@ -56,14 +56,14 @@ func TestRequestWithOnlyAPathReachesNoOtherHost(t *testing.T) {
 	f := newFixture(t)
 	other := fmt.Sprint("127.0.0.1:", serveTCP(t, func(*net.TCPConn) { t.Error("the proxy has called another host") }))
 	for _, path := range []string{"/", "//" + other + "/"} {
-		f.getDirectly(other, path).wantError(http.StatusBadGateway, "http_request_denied", "--ingress")
+		f.getDirectly(other, path).wantError(http.StatusBadGateway, "http_request_denied", "ingress port")
 	}
 	for _, target := range []string{"/", "http://" + other + "/"} {
 		r := rawRequest{method: http.MethodGet, target: target, host: other, header: "Accept"}
 		r.overHTTP2(dial(t, f.address).conn)
 	}
 	conn := dial(t, f.address).send("CONNECT / HTTP/1.1\r\nHost: " + other + "\r\n\r\n")
-	f.read(conn.response()).wantError(http.StatusBadGateway, "http_request_denied", "--ingress")
+	f.read(conn.response()).wantError(http.StatusBadGateway, "http_request_denied", "ingress port")
 }
 
 func TestProxyOnAnotherAddressServesOnlyServices(t *testing.T) {
@@ -83,13 +83,13 @@ func TestProxyOnAnotherAddressServesOnlyServices(t *testing.T) {
 		} {
 			conn := dial(t, f.address).send(request + "\r\n\r\n")
 			f.read(conn.response()).
-				wantError(http.StatusBadGateway, "http_request_denied", "only if it listens on loopback")
+				wantError(http.StatusBadGateway, "http_request_denied", "listening on loopback")
 		}
 	}
 	// This is 127.0.0.1 for some resolvers, but it has no dot.
 	f.get(fmt.Sprint("http://2130706433:", port)).
 		wantError(http.StatusServiceUnavailable, "destination_not_found", "2130706433")
-	f.getDirectly("", "/metrics").wantError(http.StatusBadGateway, "http_request_denied", "names no service")
+	f.getDirectly("", "/metrics").wantError(http.StatusBadGateway, "http_request_denied", "specify a service")
 
 	r := f.request(http.MethodGet, "http://payments/", nil)
 	r.Header.Set("X-Forwarded-For", "192.0.2.1")
@@ -109,7 +109,7 @@ func TestProxyDoesNotCallItself(t *testing.T) {
 	f.register("payments", "p1", f.proxy.generalAddress.Port)
 	for _, line := range []string{"GET http://payments/", "CONNECT payments:443"} {
 		f.read(dial(t, f.address).send(line+" HTTP/1.1\r\nHost: payments\r\n\r\n").response()).
-			wantError(http.StatusBadGateway, "proxy_loop_detected", "the proxy itself")
+			wantError(http.StatusBadGateway, "proxy_loop_detected", "own address")
 	}
 
 	// These work without http_proxy, so they work with it.
@@ -163,5 +163,5 @@ func TestFirstLabelIsATag(t *testing.T) {
 		}
 	}
 	f.get("http://v3.pay.service.muster").
-		wantError(http.StatusServiceUnavailable, "destination_unavailable", "matches the tag")
+		wantError(http.StatusServiceUnavailable, "destination_unavailable", "match tag")
 }

@@ -27,7 +27,7 @@ func (p *Proxy) serveTCP(ctx context.Context, l net.Listener, target string) {
 		if errors.Is(err, net.ErrClosed) {
 			return
 		} else if err != nil {
-			p.log.WarnContext(ctx, "can't accept a connection", "service", service, "error", err)
+			p.log.WarnContext(ctx, "failed to accept connection", "service", service, "error", err)
 			concurrent.Receive(ctx, retries)
 			continue
 		}
@@ -51,7 +51,7 @@ func (p *Proxy) connect(w http.ResponseWriter, r *http.Request) {
 	_, isService := hostname.Service(target.Hostname())
 	switch {
 	case r.ProtoMajor != 1 || callerOf(r).fixedHost() != "":
-		err := fmt.Errorf("%w: CONNECT needs HTTP/1, and can't be sent through a tunnel or an ingress port",
+		err := fmt.Errorf("%w: CONNECT requires HTTP/1 and cannot be sent through a tunnel or an ingress port",
 			errUnsupported)
 		p.recordError(r.Context(), "", callerOf(r).hostFor(r), err)
 		refuseTunnel(w, r, err)

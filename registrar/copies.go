@@ -63,7 +63,7 @@ func (c comparison) describeReplacedCopy(wanted *registry.Instance) string {
 		text := "replaces the copy from " + other.Metadata[OwnerKey]
 		isKept := func(tag string) bool { return slices.Contains(wanted.Tags, tag) }
 		if lost := slices.DeleteFunc(slices.Clone(other.Tags), isKept); len(lost) > 0 {
-			text += fmt.Sprintf(", but lacks its tags %q", lost)
+			text += fmt.Sprintf(", dropping tags %q", lost)
 		}
 		return text
 	}

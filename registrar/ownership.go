@@ -24,10 +24,10 @@ func (c comparison) ownInstance(wanted *registry.Instance) *registry.Instance {
 type ConflictError struct{ Other *registry.Instance }
 
 func (e *ConflictError) Error() string {
-	owner := cmp.Or(e.Other.Metadata[OwnerKey], "an application or by hand")
-	text := fmt.Sprintf("it is already registered as %s, by %s", e.Other.ID, owner)
+	owner := cmp.Or(e.Other.Metadata[OwnerKey], "an application or operator")
+	text := fmt.Sprintf("already registered as %s by %s", e.Other.ID, owner)
 	if e.Other.Expired {
-		text += "; its lease has expired, so deregister it if that process is gone"
+		text += "; that instance's lease has expired, so deregister it if its process is no longer running"
 	}
 	return text
 }

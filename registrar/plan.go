@@ -42,7 +42,7 @@ func Prepare(owner string, i registry.Instance) (registry.Instance, error) {
 	i.Metadata[OwnerKey] = owner
 	i.RegistrationID = Hash(owner)
 	if i.Service == registry.HostService {
-		return i, &registry.InvalidError{Field: "service", Reason: "is reserved for the hosts of Consul's API"}
+		return i, &registry.InvalidError{Field: "service", Reason: "is reserved for hosts in the Consul API"}
 	}
 	return i, i.Validate()
 }
@@ -108,7 +108,7 @@ func (p Plan) WithMoves() Plan {
 		}
 		c.Action = Register
 		c.Err = nil
-		c.Detail = "moves from " + conflict.Other.Metadata[OwnerKey]
+		c.Detail = "moved from " + conflict.Other.Metadata[OwnerKey]
 		if conflict.Other.ID == c.Instance.ID {
 			c.Action = Update
 			c.Instance.RegistrationID = conflict.Other.RegistrationID

@@ -49,7 +49,7 @@ func (c comparison) refuse(entries []Entry, kept map[api.InstanceName]bool) Plan
 
 	for n, refusal := range refusals {
 		if keepsInstances[refusal.Origin] {
-			refusals[n].Detail += "; what is already registered stays, but nothing is added or updated"
+			refusals[n].Detail += "; existing instances stay registered, but none are added or updated"
 		}
 	}
 	return slices.Concat(refusals, ofInstances)

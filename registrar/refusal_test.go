@@ -37,7 +37,7 @@ func TestRefusedEntryKeepsItsInstance(t *testing.T) {
 				f.want(moment, "a:1")
 				h.setRefused("a:1", change)
 				f.want(2*leaseTTL, "a:1")
-				if lines := strings.Count(f.log.String(), "already registered stays"); lines != 1 {
+				if lines := strings.Count(f.log.String(), "existing instances stay registered"); lines != 1 {
 					f.Errorf("got %d lines about the refusal, want 1\n%s", lines, &f.log)
 				}
 

@@ -179,7 +179,8 @@ func (l *Loop) keepRegistered(ctx context.Context, owner *Owner) {
 			}
 			isFirst := heartbeat == nil
 			if isFirst && len(l.newest().entries) == 0 && !MayBeEmpty(owner.Name) {
-				l.log.Warn("the source has nothing to register yet; if it should, check the flags and labels")
+				l.log.Warn("source has no instances to register yet",
+					"hint", "if this is unexpected, check the sync settings and the labels")
 			}
 			reconcileErr = l.reconcile(ctx, owner)
 		case <-heartbeat:
@@ -211,15 +212,15 @@ func (l *Loop) update(entries []Entry, err error) {
 	_, isStale := errors.AsType[*StaleError](err)
 	switch {
 	case isStale:
-		l.logSourceError("the source fails, so the sync goes on with what it knows", err)
+		l.logSourceError("failed to read source, continuing with last known state", err)
 	case err != nil:
-		l.logSourceError("can't read the source, so its instances stay as they are", err)
+		l.logSourceError("failed to read source, leaving instances unchanged", err)
 		l.list.err = err
 		return
 	default:
 		l.listedAt = time.Now()
 		if l.causes != nil {
-			l.log.Info("can read the source again")
+			l.log.Info("source is readable again")
 			l.causes = nil
 		}
 	}
@@ -308,7 +309,7 @@ func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) error {
 		if c.Detail != "" {
 			attributes = append(attributes, "detail", c.Detail)
 		}
-		l.log.Info("changed an instance", attributes...)
+		l.log.Info("instance changed", attributes...)
 	}
 	return nil
 }
@@ -345,8 +346,9 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 		}
 		lost := len(response.Body.Missing) + len(response.Body.Conflict)
 		if lost > 0 && !l.comparisonIsDue() {
-			l.log.Warn("somebody else has deregistered or replaced instances; "+
-				"syncs with different sources need different owners", "owner", owner.Name, "instances", lost)
+			l.log.Warn("instances were deregistered or replaced by another client",
+				"owner", owner.Name, "instances", lost,
+				"hint", "syncs with different sources must use different owners")
 			l.compareAfter(0)
 		}
 	}
@@ -364,10 +366,10 @@ func (l *Loop) logProblems(plan Plan) {
 		switch {
 		case l.problems[problem]: // It was logged before.
 		case c.Action == Skip && IsCopy(&c.Instance):
-			l.log.Info("an entry needs no copy", "entry", c.Origin, "reason", c.Err)
+			l.log.Info("skipped copying entry", "entry", c.Origin, "reason", c.Err)
 		default:
 			reason := cmp.Or(c.Detail, c.Err.Error())
-			l.log.Warn("an entry is not synced", "action", c.Action, "entry", c.Origin, "reason", reason)
+			l.log.Warn("entry not synced", "action", c.Action, "entry", c.Origin, "reason", reason)
 		}
 	}
 	l.problems = problems
@@ -383,12 +385,12 @@ func (l *Loop) logRegistryError(err error) {
 	l.registryErr = err
 	if err == nil {
 		if before != nil {
-			l.log.Info("the registry is up to date again")
+			l.log.Info("registry is up to date again")
 		}
 		return
 	}
 	if before == nil || api.ErrorCode(before) != api.ErrorCode(err) {
-		l.log.Error("can't update the registry; trying again", "error", err)
+		l.log.Error("failed to update registry, retrying", "error", err)
 	}
 }
 
@@ -400,7 +402,7 @@ func (l *Loop) logSourceError(message string, err error) {
 		return
 	}
 	l.causes = append(l.causes, cause)
-	l.log.Error(message, "error", err)
+	l.log.Error(message, "error", err) //nolint:sloglint // The callers pass constants.
 }
 
 // causeOf returns the text of the innermost error. The outer ones may differ with each try, for
@@ -426,12 +428,13 @@ func (l *Loop) Metrics() []prometheus.Collector {
 	}
 	return []prometheus.Collector{
 		metric.Gauge("muster_sync_instances",
-			"Instances that the sync keeps registered.", nil, count(&l.instances)),
+			"Number of instances that this sync keeps registered.", nil, count(&l.instances)),
 		metric.Gauge("muster_sync_refused_entries",
-			"Entries that are invalid or unreadable, or that the token may not register.", nil, count(&l.refused)),
+			"Number of source entries refused because they are invalid, unreadable or not permitted by the token.",
+			nil, count(&l.refused)),
 		metric.Gauge("muster_sync_list_age_seconds",
-			"Time since the last complete list of the source.", nil, age(&l.listedAt)),
+			"Seconds since the source was last listed successfully.", nil, age(&l.listedAt)),
 		metric.Gauge("muster_sync_registry_age_seconds",
-			"Time since the registry was last made equal to the list.", nil, age(&l.comparedAt)),
+			"Seconds since the registry was last reconciled with the source.", nil, age(&l.comparedAt)),
 	}
 }

@@ -14,19 +14,21 @@ const (
 	maxAllowedBytes = 4 << 10 // of all names together
 )
 
-// Access has the rules that say who may call a service. The listeners of the service apply them;
-// see docs/guides/mutual-tls.md. A nil *Access behaves like the zero value, which has no rules.
+// Access holds the rules that determine which callers may call a service. The rules are applied by
+// the service's listeners; see docs/guides/mutual-tls.md. A nil *Access is equivalent to the zero
+// value, which contains no rules.
 type Access struct {
-	// Allow has names of services, and prefixes of names followed by *.
-	// A caller without an identity matches none of them.
+	// Allow lists the allowed callers. Each entry is either a service name or a name prefix
+	// followed by "*". A caller without an identity never matches.
 	Allow []string `json:"allow"`
 
-	// Enforce refuses all other callers. Without it, Allow only tells who would be refused.
+	// Enforce causes listeners to reject callers that do not match Allow. If it is false, the rules
+	// are a dry run that only shows which callers would be rejected.
 	Enforce bool `json:"enforce"`
 }
 
-// Allows reports whether an entry of Allow matches the identity of a caller. The identity must be
-// in lower case, or empty for a caller that has none.
+// Allows reports whether a caller's identity matches an entry in Allow. The identity must be
+// lowercase, or empty if the caller has no identity.
 func (a *Access) Allows(identity string) bool {
 	if a == nil || identity == "" {
 		return false
@@ -39,7 +41,7 @@ func (a *Access) Allows(identity string) bool {
 	})
 }
 
-// IsEmpty reports whether there are no rules.
+// IsEmpty reports whether a is nil or contains no rules.
 func (a *Access) IsEmpty() bool {
 	if a == nil {
 		return true
@@ -47,15 +49,15 @@ func (a *Access) IsEmpty() bool {
 	return !a.Enforce && len(a.Allow) == 0
 }
 
-// Enforced reports whether Enforce is set.
+// Enforced reports whether a is non-nil and Enforce is set.
 func (a *Access) Enforced() bool { return a != nil && a.Enforce }
 
-// Refuses reports whether listeners refuse a caller: the rules are enforced, and do not allow its
-// identity.
+// Refuses reports whether listeners reject a caller with the given identity. They do so if the
+// rules are enforced and the identity is not allowed.
 func (a *Access) Refuses(identity string) bool { return a.Enforced() && !a.Allows(identity) }
 
-// String returns a text such as "enforced: billing*, shop", or "" for no rules.
-// The history stores it, so the format must not change.
+// String returns a summary such as "enforced: billing*, shop", or "" if there are no rules. The
+// summary is stored in the history, so its format must not change.
 func (a *Access) String() string {
 	switch {
 	case a.Enforced():
@@ -75,9 +77,9 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable returns the instances of a service as callers must see them. If the rules are enforced,
-// an instance without an identity appears to be in maintenance, because nothing proves that it
-// belongs to the service. Callable does not change its argument.
+// Callable returns a service's instances as they should appear to callers. If the rules are
+// enforced, instances without an identity are marked as in maintenance, because a caller cannot
+// verify that they belong to the service. Callable does not modify its argument.
 func (a *Access) Callable(instances []Instance) []Instance {
 	if !a.Enforced() {
 		return instances
@@ -87,7 +89,7 @@ func (a *Access) Callable(instances []Instance) []Instance {
 		if !instances[n].Identity {
 			instances[n].Maintenance = Maintenance{
 				Enabled: true,
-				Reason:  "it has no identity, and access rules are enforced",
+				Reason:  "access rules are enforced, but the instance has no identity",
 			}
 		}
 	}
@@ -114,7 +116,7 @@ func (a *Access) validate() error {
 		}
 		if ValidateIdentity("", name) != nil {
 			field := fmt.Sprintf("access.allow[%d]", n)
-			return invalid(field, "%.130q is neither an identity such as shop nor a prefix such as billing*", pattern)
+			return invalid(field, "must be an identity such as shop or a prefix such as billing*, not %.130q", pattern)
 		}
 	}
 	if err := validateCount("access.allow", len(a.Allow), maxAllowed); err != nil {
@@ -123,17 +125,17 @@ func (a *Access) validate() error {
 	return validateLength("access.allow", strings.Join(a.Allow, ""), maxAllowedBytes)
 }
 
-// ValidateIdentity returns an [InvalidError] with the given field unless the name of a service can
-// be an identity in a certificate. The name must be in lower case. It must not contain ":" or "/":
-// the registry allows these characters, but a segment of a SPIFFE ID does not.
+// ValidateIdentity returns an [InvalidError] for the given field if service cannot be used as an
+// identity in a certificate. The name must be lowercase and must not contain ":" or "/". These two
+// characters are valid in service names, but not in a path segment of a SPIFFE ID.
 func ValidateIdentity(field, service string) error {
 	isStoredName := ValidName(service) && service == FoldName(service)
 	fitsSPIFFE := !strings.ContainsAny(service, ":/")
 	if isStoredName && fitsSPIFFE && service != HostService {
 		return nil
 	}
-	return invalid(field, "%.130q can't be an identity: "+
-		"use the name of a service that has only letters, digits, dots, dashes and underscores", service)
+	return invalid(field, "%.130q is not a valid identity: "+
+		"must be a service name that contains only letters, digits, dots, dashes and underscores", service)
 }
 
 // validateIdentity applies the additional rules for an instance with an identity. Its listener

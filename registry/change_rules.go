@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// Revision is the index and the time of a change. Applications that only use a registry do not need
-// it. A [Registry] and the Muster server both change instances with its methods, so that they
-// follow the same rules.
+// Revision holds the index and time of a change. Both [Registry] and the Muster server modify
+// instances through its methods, which ensures that they apply the same rules. Applications do not
+// normally need this type.
 //
-// Each method returns the next version of an instance, or old itself if nothing changes. It neither
-// modifies old nor validates its arguments. [Instance.ModifyIndex] changes only if watchers must
-// see the change.
+// Each method returns the next version of an instance, or old itself if nothing changed. The
+// methods do not modify old and do not validate their arguments. [Instance.ModifyIndex] advances
+// only for changes that are visible to watchers.
 type Revision struct {
 	Index uint64
 	Time  Time
@@ -26,8 +26,9 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 	return r.Index
 }
 
-// ReportHealth applies the rules of [Registry.ReportHealth]. For a check it also restarts the TTL.
-// The parameter by becomes [Instance.ReportedBy]. The error is [ErrCheckNotFound].
+// ReportHealth applies a health report as described in [Registry.ReportHealth]. A report for a
+// check also restarts that check's TTL. For a report on the instance itself, by is stored in
+// [Instance.ReportedBy]. ReportHealth returns [ErrCheckNotFound] if the named check does not exist.
 func (r Revision) ReportHealth(old *Instance, check string, report Report, by string) (*Instance, error) {
 	if check != "" {
 		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
@@ -44,8 +45,9 @@ func (r Revision) ReportHealth(old *Instance, check string, report Report, by st
 	return &next, nil
 }
 
-// SetCheckResult copies the result of c to the instance's check with the same name, and restarts the
-// TTL. It ignores the definition of c. The error is [ErrCheckNotFound].
+// SetCheckResult copies the result in c to the instance's check of the same name and restarts that
+// check's TTL. The fields of c that define the check are ignored. SetCheckResult returns
+// [ErrCheckNotFound] if there is no such check.
 func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 	n := old.checkIndex(c.Name)
 	if n < 0 {
@@ -75,8 +77,8 @@ func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 	return &next, nil
 }
 
-// SetMaintenance starts or ends the instance's own maintenance.
-// It ignores the reason unless m is enabled.
+// SetMaintenance enables or disables maintenance for the instance itself, as opposed to its host.
+// The reason is ignored unless m.Enabled is true.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	m.Host = ""
 	if !m.Enabled {
@@ -94,8 +96,8 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	return &next
 }
 
-// SetExpired lets the lease expire, or starts a new one.
-// Watchers see a new lease only if the old one had expired.
+// SetExpired marks the instance's lease as expired or, if expired is false, starts a new lease. A
+// new lease is visible to watchers only if the previous one had expired.
 func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	alreadyExpired := old.Expired && expired
 	if old.Lease == nil || alreadyExpired {
@@ -112,8 +114,8 @@ func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	return &next
 }
 
-// MarkModified sets the index, the status and the times of a new version that watchers must see.
-// Old is nil if the instance is new.
+// MarkModified updates the ModifyIndex, status and timestamps of next for a change that must be
+// visible to watchers. For a new instance, old is nil.
 func (r Revision) MarkModified(old, next *Instance) {
 	next.ModifyIndex = r.Index
 	next.updateStatus()

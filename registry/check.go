@@ -8,40 +8,40 @@ import (
 	"time"
 )
 
-// CheckType says how a health check gets its results.
+// CheckType identifies the kind of a health check.
 type CheckType string
 
-// The types of checks.
+// These are the supported check types.
 const (
-	CheckHTTP CheckType = "http" // sends a request and checks the response
-	CheckTCP  CheckType = "tcp"  // opens a connection
-	CheckGRPC CheckType = "grpc" // calls grpc.health.v1
-	CheckTTL  CheckType = "ttl"  // waits for the reports of a client
+	CheckHTTP CheckType = "http" // sends an HTTP request and verifies the response
+	CheckTCP  CheckType = "tcp"  // opens a TCP connection
+	CheckGRPC CheckType = "grpc" // calls the grpc.health.v1 service
+	CheckTTL  CheckType = "ttl"  // expects a client to report the status periodically
 )
 
-// CheckTypes returns all types of checks, in a new list.
+// CheckTypes returns a new slice containing all check types.
 func CheckTypes() []CheckType { return []CheckType{CheckHTTP, CheckTCP, CheckGRPC, CheckTTL} }
 
-// CheckReason says why a check is not healthy. It is empty if none of the constants applies, for
-// example after a wrong response or a report of a client.
+// CheckReason classifies why a check is not healthy. It is empty if none of the predefined reasons
+// applies, for example after an unexpected response or when a client reported the status.
 type CheckReason string
 
-// The reasons for the result of a check.
+// These are the reasons that a check result can carry.
 const (
-	ReasonRefused         CheckReason = "refused"          // nothing listens at the address
-	ReasonTimeout         CheckReason = "timeout"          // there is no response, or no route to the instance
-	ReasonPartlyReachable CheckReason = "partly_reachable" // only some nodes get a response
-	ReasonTTLExpired      CheckReason = "ttl_expired"      // no report has arrived for the TTL
-	ReasonDamped          CheckReason = "damped"           // the check passes again, but the instance is flapping
+	ReasonRefused         CheckReason = "refused"          // the connection was refused
+	ReasonTimeout         CheckReason = "timeout"          // the check timed out, or the instance is unreachable
+	ReasonPartlyReachable CheckReason = "partly_reachable" // only some nodes can reach the instance
+	ReasonTTLExpired      CheckReason = "ttl_expired"      // no report was received within the TTL
+	ReasonDamped          CheckReason = "damped"           // the check is passing, but the instance is flapping
 )
 
-// Validate returns an [InvalidError] unless the reason is empty or one of the constants.
+// Validate returns an [InvalidError] if r is neither empty nor one of the predefined reasons.
 func (r CheckReason) Validate() error {
 	switch r {
 	case "", ReasonRefused, ReasonTimeout, ReasonPartlyReachable, ReasonTTLExpired, ReasonDamped:
 		return nil
 	default:
-		return invalid("reason", "must be the reason for the result of a check, not %.100q", r)
+		return invalid("reason", "unknown check result reason %.100q", r)
 	}
 }
 
@@ -55,110 +55,116 @@ const (
 	defaultCheckMethod   = "GET"
 )
 
-// Check is a health check with its latest result. The registry runs it against the address of an
-// instance, unless it is a TTL check. A client reports the status of a TTL check, and the check
-// becomes unhealthy if no report arrives for the TTL. Only a Muster server measures TTL and
-// DeregisterAfter.
+// Check holds the definition of a health check and its latest result. HTTP, TCP and gRPC checks are
+// run by the registry against the instance's address. The status of a TTL check is reported by a
+// client instead, and the check becomes unhealthy if no report arrives within the TTL. TTL and
+// DeregisterAfter are enforced only by a Muster server, not by an embedded [Registry].
 //
-// The defaults are an Interval of 10 s, a Timeout of 2 s but at most the Interval, a Rise of 1 and
-// a Fall of 3. An HTTP check sends GET /health by default.
+// By default, Interval is 10 s, Timeout is 2 s (capped at Interval), Rise is 1 and Fall is 3. HTTP
+// checks default to GET /health.
 type Check struct {
-	Name     string    `json:"name,omitempty" bexpr:"name"` // unique within the instance; the default is the type
+	Name     string    `json:"name,omitempty" bexpr:"name"` // unique within the instance; defaults to the type
 	Type     CheckType `json:"type" bexpr:"type"`
-	Port     int       `json:"port,omitempty" bexpr:"port"` // 0 means the port of the instance
+	Port     int       `json:"port,omitempty" bexpr:"port"` // defaults to the instance's port
 	Interval Duration  `json:"interval,omitempty" bexpr:"interval"`
 	Timeout  Duration  `json:"timeout,omitempty" bexpr:"timeout"`
-	Rise     int       `json:"rise,omitempty" bexpr:"rise"` // successes in a row that make the check healthy
-	Fall     int       `json:"fall,omitempty" bexpr:"fall"` // failures in a row that make the check unhealthy
+	Rise     int       `json:"rise,omitempty" bexpr:"rise"` // consecutive successes required to become healthy
+	Fall     int       `json:"fall,omitempty" bexpr:"fall"` // consecutive failures required to become unhealthy
 
-	// DeregisterAfter deregisters the instance when the check has been unhealthy for this long.
-	// 0 means never.
+	// DeregisterAfter is how long the check may remain unhealthy before the instance is
+	// deregistered automatically. Zero disables automatic deregistration.
 	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"`
 
-	// TTL is only for checks of type ttl. They must not set Port, Interval, Timeout, Rise or Fall.
+	// TTL is the maximum time between reports. It applies only to TTL checks, which must not set
+	// Port, Interval, Timeout, Rise or Fall.
 	TTL Duration `json:"ttl,omitempty" bexpr:"ttl"`
 
-	// These fields are only for checks of type http.
+	// The following fields apply only to HTTP checks.
 	Path         string            `json:"path,omitempty" bexpr:"path"`
 	Method       string            `json:"method,omitempty" bexpr:"method"`
 	Headers      map[string]string `json:"headers,omitempty" bexpr:"headers"`
-	ExpectStatus int               `json:"expect_status,omitempty" bexpr:"expect_status"` // 0 means 200 to 299
-	ExpectBody   string            `json:"expect_body,omitempty" bexpr:"expect_body"`     // a part of the response body
+	ExpectStatus int               `json:"expect_status,omitempty" bexpr:"expect_status"` // 0 accepts any 2xx status
+	ExpectBody   string            `json:"expect_body,omitempty" bexpr:"expect_body"`     // text the body must contain
 
-	// GRPCService is only for checks of type grpc. It names the service whose health is requested.
+	// GRPCService is the service name to send in the health check request. It applies only to gRPC
+	// checks.
 	GRPCService string `json:"grpc_service,omitempty" bexpr:"grpc_service"`
 
-	// These fields are only for checks of type http or grpc.
+	// The following fields apply only to HTTP and gRPC checks.
 	TLS           bool `json:"tls,omitempty" bexpr:"tls"`
 	TLSSkipVerify bool `json:"tls_skip_verify,omitempty" bexpr:"tls_skip_verify"`
 
-	// Status and Output are the latest result, which the registry sets.
-	// Status is [Unknown] until there is a result.
+	// Status and Output hold the latest result and are set by the registry. Status is [Unknown]
+	// until the first result is available.
 	Status Status `json:"status" bexpr:"status"`
 	Output string `json:"output,omitempty" bexpr:"output"`
 
-	// Reason classifies the result, so that no program has to parse Output. Only a Muster server sets
-	// it. [Check.Explanation] describes the whole result in words.
+	// Reason classifies the result so that programs do not have to parse Output. It is set only by
+	// a Muster server. For a human-readable description of the result, use [Check.Explanation].
 	Reason CheckReason `json:"reason,omitempty" bexpr:"reason"`
 
-	// HoldTime is how long the check must pass before the instance returns. It is 0 unless Reason is
-	// [ReasonDamped].
+	// HoldTime is how long the check must keep passing before the instance returns to discovery. It
+	// is zero unless Reason is [ReasonDamped].
 	HoldTime Duration `json:"hold_time,omitempty" bexpr:"-"`
 
-	// Preserved means that no checking node gets a response, but self-preservation keeps the check
-	// at [Warning]: too many instances of the service stopped responding at the same time.
+	// Preserved is true if the instance is not responding to any of the nodes that check it, but
+	// self-preservation is holding the check at [Warning]. Self-preservation takes effect when too
+	// many instances of a service stop responding at the same time.
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
 
-	// ChangedAt is when Status or Preserved last changed, or when the check began.
+	// ChangedAt is the time at which Status or Preserved last changed. Initially, it is the time at
+	// which the check was created.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex is the index at which the timer for TTL or DeregisterAfter last started, and so
-	// identifies that timer. It is 0 if the check has neither a TTL nor DeregisterAfter.
+	// LeaseIndex identifies the current TTL or DeregisterAfter timer by the index at which it was
+	// last started. It is zero if neither TTL nor DeregisterAfter is set.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
 }
 
-// IsProbe reports whether the registry runs the check itself, instead of waiting for the reports of
-// a client.
+// IsProbe reports whether the registry runs the check itself, as opposed to waiting for a client to
+// report its status.
 func (c Check) IsProbe() bool { return c.Type != CheckTTL }
 
 // isStatic reports whether only a client changes the status of the check.
 // Consul's catalog has such checks.
 func (c *Check) isStatic() bool { return c.Type == CheckTTL && c.TTL == 0 }
 
-// AwaitsReport reports whether the TTL of the check is running.
+// AwaitsReport reports whether the check's TTL timer is running.
 func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy }
 
-// AwaitsDeregistration reports whether the timer for DeregisterAfter is running.
+// AwaitsDeregistration reports whether the check's DeregisterAfter timer is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// Warns reports whether the check has a warning about the instance itself. It is false for warnings
-// about the network: if the check is preserved, or if the instance is only partly reachable.
+// Warns reports whether the check is in the warning state because of the instance itself. It
+// returns false for warnings that point to a network problem, that is, when the check is preserved
+// or only some nodes can reach the instance.
 func (c *Check) Warns() bool {
 	aboutNetwork := c.Preserved || c.Reason == ReasonPartlyReachable
 	return c.Status == Warning && !aboutNetwork
 }
 
-// Explanation describes the latest result for people. It is the output, together with what the
-// other fields of the result add to it. The wording may change, so do not parse it.
+// Explanation returns a human-readable description of the latest result, combining Output with the
+// other result fields. The wording may change and should not be parsed.
 func (c *Check) Explanation() string {
 	switch {
 	case c.Preserved:
-		return c.Output + "; the instance stays in discovery, " +
-			"because too many instances of its service and zone time out at the same time"
+		return c.Output + "; instance kept in discovery " +
+			"because too many instances in the same service and zone are timing out at once"
 	case c.Reason == ReasonPartlyReachable:
 		return "partly reachable: " + c.Output
 	case c.Reason == ReasonTTLExpired:
 		return "TTL expired: no heartbeat for " + c.TTL.String()
 	case c.Reason == ReasonDamped:
-		return "damped: the instance is flapping, and returns after it has passed its checks for " + c.HoldTime.String()
+		return "damped: the instance is flapping and will return to service after passing its checks for " +
+			c.HoldTime.String()
 	default:
 		return c.Output
 	}
 }
 
-// SameDefinition reports whether two checks are equal except for their results.
+// SameDefinition reports whether c and other are equal, ignoring their results.
 func (c Check) SameDefinition(other Check) bool {
 	c.setResult(checkResult{})
 	other.setResult(checkResult{})
@@ -232,7 +238,8 @@ func (c *Check) normalize() {
 // checks have a LeaseIndex.
 func (c *Check) keepsTimer() bool { return c.Consul != nil && c.LeaseIndex != 0 }
 
-// Check returns the check with a name, or nil. The result points into [Instance.Checks].
+// Check returns the check with the given name, or nil if there is none. The returned pointer refers
+// to an element of [Instance.Checks].
 func (i *Instance) Check(name string) *Check {
 	if n := i.checkIndex(name); n >= 0 {
 		return &i.Checks[n]

@@ -7,8 +7,8 @@ import (
 	"unicode"
 )
 
-// HostService is a service name that clients can't use. A Muster server stores the hosts of
-// Consul's API as instances of this service, and leaves it out of all lists.
+// HostService is a reserved service name. A Muster server stores the hosts registered through
+// Consul's API as instances of this service, and omits the service from all listings.
 const HostService = "_hosts"
 
 // The limits for what clients of Consul's API may send, where they differ from the limits of the
@@ -27,38 +27,42 @@ const (
 	maxConsulTTL = 100 * 365 * 24 * time.Hour
 )
 
-// Consul is what a Muster server keeps about an instance that was registered through Consul's API.
-// Other applications do not need it.
+// Consul holds the additional data that a Muster server stores for an instance registered through
+// Consul's API. Applications do not normally need this type.
 //
-// Such an instance follows Consul's rules where they differ: its port may be 0, its tags are a
-// list, a registration can set the first result of a check, a check keeps its result as long as it
-// keeps its name, and a deregistration ends the maintenance.
+// Where Consul's semantics differ from Muster's, such an instance follows Consul's:
+//
+//   - Its port may be 0.
+//   - Its tags are an ordered list rather than a set.
+//   - A registration can set the initial result of a check.
+//   - A check keeps its result as long as its name does not change.
+//   - Deregistering the instance ends its maintenance.
 type Consul struct {
-	Host          string // an IP address, or a name in lower case; Consul calls a host a node
-	ID            string // unique on the host
-	Agent         bool   // registered with the agent's endpoints, not only with the catalog's
-	Address       string // as it was sent; if it is empty, the instance has the address of its host
-	WarningWeight int    // the weight while a check has a warning
-	Details       string // JSON with the fields that the server only returns
+	Host          string // an IP address or a lowercase name; Consul calls this the node
+	ID            string // Consul's service ID, which is unique per host
+	Agent         bool   // true if registered through the agent API rather than only the catalog API
+	Address       string // the address as submitted; if empty, the instance uses its host's address
+	WarningWeight int    // the weight to use while a check is in the warning state
+	Details       string // JSON-encoded fields that the server returns but does not interpret
 }
 
-// ConsulCheck is what a Muster server keeps about a check that was registered through Consul's API.
-// The ID that Consul's clients use for the check is in [Check.Name].
+// ConsulCheck holds the additional data that a Muster server stores for a check registered through
+// Consul's API. Consul's check ID is stored in [Check.Name].
 type ConsulCheck struct {
 	Name, Notes string
 
-	// Address is the address of the host, if the check connects to the host and the instance has
-	// another address.
+	// Address is the host's address. It is set only if the check connects to the host and the
+	// instance has a different address.
 	Address string
 
-	// Details is JSON with the fields that the server does not use, but only returns.
+	// Details holds JSON-encoded fields that the server returns but does not interpret.
 	Details string
 
-	// ServerName is the name in the TLS handshake, and the authority of gRPC. It does not change
-	// where the check connects.
+	// ServerName is used as the TLS server name and as the gRPC authority. It does not affect which
+	// address the check connects to.
 	ServerName string
 
-	DisableRedirects bool // a redirect fails the check
+	DisableRedirects bool // if true, a redirect fails the check
 }
 
 // sameConsulDocument is the part of [Instance.SameDocument] for instances of Consul's API. The
@@ -91,15 +95,15 @@ func (i *Instance) validateConsul() error {
 	c := i.Consul
 	switch {
 	case c == nil && i.Service == HostService:
-		return invalid("service", "%q is reserved for the hosts of Consul's API", HostService)
+		return invalid("service", "%q is reserved for hosts registered through the Consul API", HostService)
 	case c == nil && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Consul != nil }):
-		return invalid("checks", "belong to Consul's API, but the instance does not")
+		return invalid("checks", "Consul checks are only allowed on instances registered through the Consul API")
 	case c == nil:
 		return nil
 	case strings.ContainsFunc(c.Host, func(r rune) bool { return r > unicode.MaxASCII }):
-		return invalid("node", "must consist of ASCII characters, not %+.100q", c.Host)
+		return invalid("node", "must contain only ASCII characters, not %+.100q", c.Host)
 	case i.longTextBytes() > maxConsulBytes:
-		return invalid("checks", "and tags have %d bytes of text together; at most %d are allowed",
+		return invalid("checks", "combined size of checks and tags is %d bytes; at most %d are allowed",
 			i.longTextBytes(), maxConsulBytes)
 	}
 

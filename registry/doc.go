@@ -1,16 +1,20 @@
-// Package registry defines service instances and keeps them in memory.
+// Package registry defines Muster's data model and provides an in-memory service registry.
 //
-//   - An [Instance] is one running copy of a service. Its [Status] follows from its [Lease], from
-//     each [Check] and from the last [Report]. A [Maintenance] takes it out of discovery.
+//   - An [Instance] is one running copy of a service. Its [Status] is derived from its [Lease], the
+//     result of each [Check] and the latest [Report]. [Maintenance] removes an instance from
+//     discovery without deregistering it.
 //   - A [Query] or a [Filter] selects instances.
-//   - A [Policy] has the settings for all calls to a service, and its [Access] rules.
-//   - A [Registry] is a complete service registry for one process. Its watchers get a [Snapshot]
-//     after a change. Package health runs its checks.
+//   - A [Policy] holds the settings that apply to all calls to a service, including its [Access]
+//     rules.
+//   - A [Registry] is a complete service registry that can be embedded in a single process.
+//     Watchers receive a new [Snapshot] when a service changes. Use package health to run its
+//     health checks.
 //
 // Package client, the SDK for a Muster cluster, uses the same types and returns the same errors.
-// The server applies the same rules as a Registry. It uses [Revision], [Instance.VerifyProcess],
-// and the fields LeaseIndex and Superseded for that. They are exported only for the server, and may
-// change in any release.
 //
-// This package does no I/O and starts no goroutine.
+// The Muster server applies the same rules as a Registry. [Revision], [Instance.VerifyProcess], and
+// the LeaseIndex and Superseded fields are exported only for the server's use and may change in any
+// release.
+//
+// This package performs no I/O and starts no goroutines.
 package registry

@@ -10,9 +10,9 @@ import (
 	"github.com/musterhq/muster/internal/sortedmap"
 )
 
-// Registry is a service registry for one process. All methods are safe for concurrent use. Methods
-// that only read take no lock. The instances that they return share their tags, maps, leases and
-// checks with all readers, so do not change these parts.
+// Registry is an in-memory service registry for use within a single process. It is safe for
+// concurrent use, and reads are lock-free. The tags, maps, leases and checks of returned instances
+// are shared between all readers and must not be modified.
 type Registry struct {
 	services atomic.Pointer[registryVersion]
 
@@ -59,17 +59,18 @@ func New() *Registry {
 	return r
 }
 
-// Register adds an instance, or replaces the one with the same service and ID. Missing fields get
-// defaults; see [Instance.Normalize]. It returns the [Instance.ModifyIndex], which stays the same
-// if nothing changes. The error is [ErrInvalid] or [ErrSuperseded].
+// Register adds an instance, or replaces the existing instance with the same service and ID. Unset
+// fields are given default values; see [Instance.Normalize]. Register returns the resulting
+// [Instance.ModifyIndex], which is unchanged if the registration had no effect. Errors match
+// [ErrInvalid] or [ErrSuperseded].
 //
-// Registering an instance again with the same fields changes nothing that watchers see. If fields
-// differ, the instance keeps its maintenance, its last report, and the results of checks whose
-// target is the same. But it loses the report and the results if its address or port has
-// changed, because they describe another process.
+// Registration is idempotent: repeating it with the same fields does not notify watchers. If any
+// field differs, the instance keeps its maintenance state, its latest report, and the results of
+// checks whose target is unchanged. However, if the address or port changed, the report and the
+// check results are discarded, because they describe a different process.
 //
-// A new [Instance.RegistrationID] counts as a change.
-// If it is empty, the instance keeps its current ID.
+// A new [Instance.RegistrationID] counts as a change. If RegistrationID is empty, the instance
+// keeps its current registration ID.
 func (r *Registry) Register(i Instance) (index uint64, err error) {
 	i = i.Normalize()
 	if err := i.Validate(); err != nil {
@@ -102,7 +103,8 @@ func (r *Registry) hasDefaultCheckResult(i *Instance) bool {
 	return i.Reported.Status != "" && !r.manual[instanceKey{i.Service, i.ID}]
 }
 
-// Deregister removes an instance. The error is [ErrInstanceNotFound] or [ErrInvalid].
+// Deregister removes an instance. It returns [ErrInstanceNotFound] if the instance does not exist,
+// or [ErrInvalid] if the service name or ID is invalid.
 func (r *Registry) Deregister(service, id string) error {
 	service = FoldName(service)
 	if err := ValidateNames(service, id); err != nil {
@@ -120,13 +122,13 @@ func (r *Registry) Deregister(service, id string) error {
 	})
 }
 
-// ReportHealth reports the health of an instance, or the result of the named check if check is not
-// empty. Watchers do not see a change of the output alone. The error is [ErrInstanceNotFound],
+// ReportHealth records the health of an instance or, if check is not empty, the result of the named
+// check. Watchers are not notified if only the output changes. Errors match [ErrInstanceNotFound],
 // [ErrCheckNotFound] or [ErrInvalid].
 //
-// An instance that is reported as unhealthy or unknown stays out of discovery until it is reported
-// as healthy, whatever its checks say. A report about a check applies until the results of the
-// check contradict it.
+// An instance that is reported as unhealthy or unknown is excluded from discovery until it is
+// reported as healthy again, regardless of its check results. A report for a check remains in
+// effect until the check's own results override it.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	service = FoldName(service)
 	report = report.Normalize()
@@ -147,10 +149,10 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 	})
 }
 
-// ReportDefaultCheck sets [Instance.Reported] to the result of the check that package health runs
-// for an instance without checks. As with other checks, the worse status counts: the result
-// replaces a report of [Registry.ReportHealth] only if the report is healthy and the result is not.
-// The error is [ErrInstanceNotFound] or [ErrInvalid].
+// ReportDefaultCheck stores the result of the default check in [Instance.Reported]. Package health
+// runs the default check for instances that define no checks of their own. As with other checks,
+// the worse status wins: the result replaces a report made with [Registry.ReportHealth] only if
+// that report is healthy and the result is not. Errors match [ErrInstanceNotFound] or [ErrInvalid].
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()
@@ -174,9 +176,10 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	})
 }
 
-// SetMaintenance takes an instance out of discovery without deregistering it, or puts it back. The
-// error is [ErrInstanceNotFound] or [ErrInvalid]. A maintenance outlasts a deregistration by
-// [MaintenanceRetention], and can be ended in this time.
+// SetMaintenance enables or disables maintenance for an instance. An instance in maintenance stays
+// registered but is excluded from discovery. If the instance is deregistered, its maintenance state
+// is retained for [MaintenanceRetention] and can still be disabled during that period. Errors match
+// [ErrInstanceNotFound] or [ErrInvalid].
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	service = FoldName(service)
 	if err := ValidateNames(service, id); err != nil {
@@ -240,8 +243,8 @@ func (r *Registry) update(name, id string, change func(old *Instance, at Revisio
 	return nil
 }
 
-// SetPolicy sets or replaces the policy of p.Service. Watchers get it while the service has
-// instances. The error is [ErrInvalid].
+// SetPolicy creates or replaces the policy for p.Service. Watchers receive the policy only while
+// the service has instances. SetPolicy returns [ErrInvalid] if the policy is invalid.
 func (r *Registry) SetPolicy(p Policy) error {
 	p = p.Normalize()
 	if err := p.Validate(); err != nil {
@@ -282,8 +285,8 @@ func (r *Registry) updatePolicy(name string, change func(old *Policy, at Revisio
 }
 
 // Discover returns the instances of a service that are healthy and not in maintenance, sorted by
-// ID. The error is [ErrServiceNotFound], or [ErrNoHealthyInstances] if none of its instances
-// qualifies.
+// ID. It returns [ErrServiceNotFound] if the service does not exist, or [ErrNoHealthyInstances] if
+// none of its instances qualify.
 func (r *Registry) Discover(service string) ([]Instance, error) {
 	s := r.services.Load().get(FoldName(service))
 	if s == nil {
@@ -297,14 +300,14 @@ func (r *Registry) Discover(service string) ([]Instance, error) {
 	return instances, nil
 }
 
-// Select returns the instances of a service that match a query, sorted by ID.
-// An unknown service has none.
+// Select returns the instances of a service that match q, sorted by ID. It returns nil if the
+// service does not exist.
 func (r *Registry) Select(service string, q Query) []Instance {
 	return q.selectFrom(r.services.Load().get(FoldName(service)))
 }
 
-// Instance returns one instance with any status. The error is [ErrServiceNotFound] or
-// [ErrInstanceNotFound].
+// Instance returns the instance with the given service and ID, regardless of its status. It returns
+// [ErrServiceNotFound] or [ErrInstanceNotFound] if the service or the instance does not exist.
 func (r *Registry) Instance(service, id string) (Instance, error) {
 	s := r.services.Load().get(FoldName(service))
 	if s == nil {
@@ -316,8 +319,8 @@ func (r *Registry) Instance(service, id string) (Instance, error) {
 	return Instance{}, instanceNotFound(service, id)
 }
 
-// Services returns the sorted names of all services, in lower case.
-// A service exists while it has an instance with any status.
+// Services returns the lowercase names of all services in sorted order. A service exists as long as
+// it has at least one instance, healthy or not.
 func (r *Registry) Services() []string {
 	var names []string
 	for name := range r.services.Load().Scan {
@@ -326,6 +329,5 @@ func (r *Registry) Services() []string {
 	return names
 }
 
-// Index returns the index of the last change of any instance or policy.
-// The first change has the index 1.
+// Index returns the index of the most recent change to any instance or policy. Indexes start at 1.
 func (r *Registry) Index() uint64 { return r.services.Load().index }

@@ -83,16 +83,16 @@ func TestNoHealthyInstancesNamesReason(t *testing.T) {
 		`"p1": in maintenance: "new disk"`: {
 			Status: registry.Healthy, Maintenance: registry.Maintenance{Enabled: true, Reason: "new disk"},
 		},
-		`"p1": its lease has expired`: {Status: registry.Unhealthy, Expired: true},
+		`"p1": lease expired`: {Status: registry.Unhealthy, Expired: true},
 		`"p1": reported unhealthy: "no database"`: {Status: registry.Unhealthy,
 			Reported: registry.Report{Status: registry.Unhealthy, Output: "no database"}},
-		`"p1": check "http" fails: "status 503"`: {Status: registry.Unhealthy, Checks: []registry.Check{
+		`"p1": check "http" is failing: "status 503"`: {Status: registry.Unhealthy, Checks: []registry.Check{
 			{Name: "tcp", Status: registry.Healthy}, {Name: "http", Status: registry.Unhealthy, Output: "status 503"}}},
 	} {
 		i.ID = "p1"
 		err := registry.NoHealthyInstances("payments", 3, &i)
 		if !errors.Is(err, registry.ErrNoHealthyInstances) ||
-			!strings.HasSuffix(err.Error(), "3 registered, for example "+want) {
+			!strings.HasSuffix(err.Error(), "(3 registered); e.g. instance "+want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
@@ -117,7 +117,7 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 	}
 	_, err = reg.Discover("payments")
 	want(err, registry.ErrNoHealthyInstances,
-		`no healthy instances: service "payments", 1 registered, for example "p1": unknown`)
+		`no healthy instances: service "payments" (1 registered); e.g. instance "p1": unknown`)
 	noP2, healthy := `instance not found: "p2" of service "payments"`, registry.Report{Status: registry.Healthy}
 	want(reg.ReportHealth("payments", "p2", "", healthy), registry.ErrInstanceNotFound, noP2)
 	want(reg.SetMaintenance("payments", "p2", registry.Maintenance{}), registry.ErrInstanceNotFound, noP2)
@@ -129,7 +129,7 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 		`status: must be one of ["healthy" "unhealthy" "unknown"], not "up"`)
 	_, err = reg.Register(registry.Instance{Service: "payments", Address: "0.0.0.0", Port: 80})
 	want(err, registry.ErrInvalid,
-		`address: 0.0.0.0 is not the address of a single machine; clients must be able to reach it`)
+		`address: must be a unicast address that clients can reach, not 0.0.0.0`)
 }
 
 func TestLongOutputIsShortened(t *testing.T) {

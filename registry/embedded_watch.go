@@ -7,27 +7,29 @@ import (
 	"sync/atomic"
 )
 
-// Snapshot is a copy of one service at one index.
-// Its instances share their tags, maps and checks with all readers: do not change these.
+// Snapshot is a point-in-time view of one service. The tags, maps and checks of its instances are
+// shared between all readers and must not be modified.
 type Snapshot struct {
-	Service string // in lower case
+	Service string // the service name, in lowercase
 
-	// Index is the index of the last change of the service. If the service has disappeared, Index
-	// is an index at which it was gone. If the watch has never seen the service, Index is 0. It
-	// never decreases within a watch.
+	// Index is the index of the most recent change to the service. If the service no longer exists,
+	// it is an index at which the service was absent. If the watch has never seen the service, it
+	// is zero. Index never decreases within a watch.
 	Index uint64
 
-	Instances []Instance // with any status, sorted by ID
+	Instances []Instance // all instances regardless of status, sorted by ID
 
-	// Policy is nil if the service has none. A [Registry] also leaves it out while the service has no
-	// instances. It is shared like the tags.
+	// Policy is the service's policy, or nil if there is none. A [Registry] also omits the policy
+	// while the service has no instances. The policy is shared and must not be modified.
 	Policy *Policy
 
-	// Next tells a balancer that the snapshot is outdated before a watch does. Only lb.Local sets it.
+	// Next lets a load balancer detect that the snapshot is stale before the watch delivers a newer
+	// one. It is set only by lb.Local.
 	Next *Change `json:"-"`
 }
 
-// Change is a future change of a [Registry]. It is safe for concurrent use.
+// Change is a one-time notification of a future change to a [Registry]. It is safe for concurrent
+// use.
 type Change struct {
 	happened atomic.Bool   // A load is several times faster than a test of the channel.
 	done     chan struct{} // closed when it has happened
@@ -40,16 +42,16 @@ func (c *Change) announce() {
 	close(c.done)
 }
 
-// Happened reports whether the change has happened. It is true by the time that the method which
-// makes the change returns. It is false for a nil Change.
+// Happened reports whether the change has occurred. It is guaranteed to be true by the time the
+// method that made the change returns. If c is nil, Happened returns false.
 func (c *Change) Happened() bool { return c != nil && c.happened.Load() }
 
-// Done returns a channel that is closed when the change has happened.
+// Done returns a channel that is closed when the change occurs.
 func (c *Change) Done() <-chan struct{} { return c.done }
 
-// Snapshot returns the current version of a service, even if the service does not exist, and its
-// next change that watchers see. While the service does not exist, any new service counts as such a
-// change.
+// Snapshot returns the current state of a service, along with a [Change] that fires the next time
+// the service changes in a way that is visible to watchers. If the service does not exist, the
+// snapshot is empty and the Change fires as soon as any service is added.
 func (r *Registry) Snapshot(service string) (snapshot Snapshot, next *Change) {
 	return r.services.Load().snapshot(service)
 }
@@ -66,12 +68,12 @@ func (v *registryVersion) snapshot(service string) (snapshot Snapshot, next *Cha
 	return snapshot, s.next
 }
 
-// Watch yields the current version of a service, even if the service does not exist, and then newer
-// versions until ctx ends. A slow consumer skips versions but always gets the newest one, and never
-// blocks a writer.
+// Watch returns an iterator that yields the current snapshot of a service, even if the service does
+// not exist, and then a new snapshot after each change until ctx is done. A slow consumer may miss
+// intermediate snapshots, but it always receives the latest one and never blocks writers.
 //
-// The errors are always nil. They exist because the watch of the Go SDK, which has the same form,
-// can fail.
+// The yielded error is always nil. It is included so that the signature matches the Go SDK's Watch
+// method, which can fail.
 func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot, error] {
 	return func(yield func(Snapshot, error) bool) {
 		existed := false
@@ -96,9 +98,9 @@ func (r *Registry) Watch(ctx context.Context, service string) iter.Seq2[Snapshot
 	}
 }
 
-// WatchAll is like [Registry.Watch] for the instances of all services, sorted by service and ID. Do
-// not change them. Each version is a new list of all instances, so the consumer of a large registry
-// should pause between versions.
+// WatchAll is like [Registry.Watch], but yields the instances of all services, sorted by service
+// and ID. The instances must not be modified. Every iteration builds a new slice of all instances,
+// so consumers of a large registry should pause between iterations.
 func (r *Registry) WatchAll(ctx context.Context) iter.Seq[[]*Instance] {
 	return func(yield func([]*Instance) bool) {
 		for ctx.Err() == nil {

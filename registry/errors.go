@@ -5,7 +5,8 @@ import (
 	"fmt"
 )
 
-// The errors of the registry. The Go SDK returns the same ones, so [errors.Is] works with both.
+// These errors are returned by the registry, usually wrapped with more detail; test for them with
+// [errors.Is]. The Go SDK returns the same errors.
 var (
 	ErrInvalid            = errors.New("invalid")
 	ErrServiceNotFound    = errors.New("service not found")
@@ -15,18 +16,19 @@ var (
 	ErrRolloutNotFound    = errors.New("rollout not found")
 	ErrNoHealthyInstances = errors.New("no healthy instances")
 	ErrPreconditionFailed = errors.New("precondition failed")
-	ErrSuperseded         = errors.New("a newer process has registered the instance")
+	ErrSuperseded         = errors.New("instance was registered by a newer process")
 )
 
-// InvalidError reports a field that breaks a rule. It matches [ErrInvalid].
+// InvalidError describes a field that failed validation. It matches [ErrInvalid].
 type InvalidError struct {
-	Field  string // as in JSON, for example "checks[0].interval"
+	Field  string // the JSON path of the field, such as "checks[0].interval"
 	Reason string
 }
 
+// Error returns a message of the form "field: reason".
 func (e *InvalidError) Error() string { return e.Field + ": " + e.Reason }
 
-// Is reports whether the target is [ErrInvalid].
+// Is reports whether target is [ErrInvalid].
 func (e *InvalidError) Is(target error) bool { return target == ErrInvalid }
 
 func invalid(field, format string, args ...any) error {
@@ -37,12 +39,12 @@ func serviceNotFound(name string) error {
 	return fmt.Errorf("%w: %q", ErrServiceNotFound, name)
 }
 
-// NoHealthyInstances returns the error of a discovery that finds only instances which are not
-// discoverable. It matches [ErrNoHealthyInstances]. Its message has the number of instances, and
-// says why the example is not discoverable.
+// NoHealthyInstances returns an error that matches [ErrNoHealthyInstances], for a service that has
+// instances but none that are discoverable. The message includes the number of registered instances
+// and the reason why the example instance is not discoverable.
 func NoHealthyInstances(service string, instances int, example *Instance) error {
 	const maxProblemBytes = 256
-	return fmt.Errorf("%w: service %q, %d registered, for example %q: %s",
+	return fmt.Errorf("%w: service %q (%d registered); e.g. instance %q: %s",
 		ErrNoHealthyInstances, service, instances, example.ID, truncate(example.Problem(), maxProblemBytes))
 }
 

@@ -57,7 +57,8 @@ func ExampleRegistry_Discover() {
 	// 0 true
 }
 
-// A report takes an instance out of discovery until the next report.
+// An instance that is reported as unhealthy is excluded from discovery until it is reported as
+// healthy again.
 func ExampleRegistry_ReportHealth() {
 	reg := registry.New()
 	if _, err := reg.Register(registry.Instance{
@@ -66,7 +67,7 @@ func ExampleRegistry_ReportHealth() {
 		log.Fatal(err)
 	}
 	for _, report := range []registry.Report{
-		{Status: registry.Unhealthy, Output: "no database"}, {Status: registry.Healthy},
+		{Status: registry.Unhealthy, Output: "db is down"}, {Status: registry.Healthy},
 	} {
 		if err := reg.ReportHealth("payments", "p1", "", report); err != nil {
 			log.Fatal(err)
@@ -75,7 +76,7 @@ func ExampleRegistry_ReportHealth() {
 		fmt.Println(len(instances), err)
 	}
 	// Output:
-	// 0 no healthy instances: service "payments", 1 registered, for example "p1": reported unhealthy: "no database"
+	// 0 no healthy instances: service "payments" (1 registered); e.g. instance "p1": reported unhealthy: "db is down"
 	// 1 <nil>
 }
 

@@ -8,15 +8,15 @@ import (
 	"github.com/hashicorp/go-bexpr/grammar"
 )
 
-// Filter is a compiled expression over the fields of an instance, in the language of
-// hashicorp/go-bexpr:
+// Filter is a compiled boolean expression over the fields of an instance, written in the
+// hashicorp/go-bexpr language:
 //
 //	zone == "eu-1a" and "v2" in tags and metadata.version matches "^2\\."
 //	lease is nil or any checks as c { c.status == "unhealthy" and c.interval == "10s" }
 //
-// Fields have their JSON names. Durations are strings in the form of [Duration.String]. A missing
-// metadata key, or a field of a missing lease, is not equal to any value. A Filter is safe for
-// concurrent use.
+// Fields are referred to by their JSON names. Durations are compared as strings, formatted as by
+// [Duration.String]. A missing metadata key never equals any value, and neither do the lease fields
+// of an instance without a lease. A Filter is safe for concurrent use.
 type Filter struct {
 	evaluator *bexpr.Evaluator
 	size      int
@@ -26,9 +26,9 @@ type Filter struct {
 	copies *sync.Pool
 }
 
-// CompileFilter compiles an expression. It returns an [InvalidError] for bad syntax, unknown
-// fields, comparisons that do not fit the type of the field, and expressions that could take too
-// long.
+// CompileFilter compiles a filter expression. It returns an [InvalidError] if the expression has a
+// syntax error, refers to an unknown field, uses a comparison that does not apply to the field's
+// type, or could be too expensive to evaluate.
 func CompileFilter(expression string) (*Filter, error) {
 	if n := len(expression); n > maxFilterBytes {
 		return nil, tooLong("filter", n, maxFilterBytes)
@@ -71,14 +71,14 @@ func newEvaluator(expression string) (*bexpr.Evaluator, error) {
 	return bexpr.CreateEvaluator(expression, bexpr.WithMaxExpressions(maxFilterSteps), bexpr.WithHookFn(filterValue))
 }
 
-// Size returns the estimated memory of the filter in bytes.
+// Size returns the filter's estimated memory usage in bytes.
 func (f *Filter) Size() int { return f.size }
 
-// String returns the expression.
+// String returns the source text of the expression.
 func (f *Filter) String() string { return f.evaluator.Expression() }
 
-// Match reports whether the expression is true for an instance. It is false if the expression can't
-// be evaluated, for example because it refers to the second check of an instance with one check.
+// Match reports whether i satisfies the filter. It returns false if the expression cannot be
+// evaluated, for example because it refers to the second check of an instance that has only one.
 func (f *Filter) Match(i *Instance) bool {
 	evaluator := f.evaluator
 	if f.copies != nil {

@@ -28,7 +28,7 @@ type filterCost struct {
 }
 
 var errFilterCost = errors.New(
-	`is too expensive: avoid "any" or "all" within another one, and long or repeated regular expressions`)
+	`expression is too expensive; avoid nesting "any" or "all", and use fewer or shorter regular expressions`)
 
 // add adds an expression that is evaluated a number of times for one instance. It compiles nothing.
 func (c *filterCost) add(e any, times int) error {

@@ -55,7 +55,7 @@ func (s filterScope) checkCollection(e *grammar.CollectionExpression) error {
 		return fmt.Errorf("%s is not a list or a map", e.Selector)
 	}
 	if names.Index != "" && names.Index == names.Value {
-		return fmt.Errorf("%q can't be both the index and the value of %s", names.Index, e.Selector)
+		return fmt.Errorf("cannot use %q as both the index and the value variable for %s", names.Index, e.Selector)
 	}
 	inner[names.Index] = key
 	inner[names.Value] = t.Elem()
@@ -73,11 +73,11 @@ func (s filterScope) checkMatch(e *grammar.MatchExpression) error {
 	case grammar.MatchEqual, grammar.MatchNotEqual:
 		kinds = []reflect.Kind{reflect.String, reflect.Bool, reflect.Int, reflect.Uint64}
 		if !validLiteral(t.Kind(), e.Value.Raw) {
-			return fmt.Errorf("%s is %s, not %q", e.Selector, kindName(t), e.Value.Raw)
+			return fmt.Errorf("%s is %s and cannot be compared with %q", e.Selector, kindName(t), e.Value.Raw)
 		}
 		canonical := map[string]string{"address": canonicalAddress(e.Value.Raw), "service": FoldName(e.Value.Raw)}
 		if stored, ok := canonical[strings.Join(e.Selector.Path, ".")]; ok && stored != e.Value.Raw {
-			return fmt.Errorf("the %s %q is stored as %q; use this spelling", e.Selector, e.Value.Raw, stored)
+			return fmt.Errorf("%s %q is stored as %q; use the stored form instead", e.Selector, e.Value.Raw, stored)
 		}
 	case grammar.MatchIn, grammar.MatchNotIn, grammar.MatchContains, grammar.MatchNotContains:
 		kinds = []reflect.Kind{reflect.String, reflect.Map}
@@ -96,7 +96,7 @@ func (s filterScope) checkMatch(e *grammar.MatchExpression) error {
 	}
 	if !slices.Contains(kinds, t.Kind()) {
 		operator := strings.ToLower(e.Operator.String())
-		return fmt.Errorf("%q does not work on %s, which is %s", operator, e.Selector, kindName(t))
+		return fmt.Errorf("operator %q cannot be applied to %s, which is %s", operator, e.Selector, kindName(t))
 	}
 	return nil
 }
@@ -133,7 +133,7 @@ func (s filterScope) resolve(path []string) (reflect.Type, error) {
 			fields := filterFields(t)
 			field, ok := fields[part]
 			if !ok {
-				return nil, fmt.Errorf("unknown field %q; the fields are %s", strings.Join(path[:n+1], "."),
+				return nil, fmt.Errorf("unknown field %q; valid fields are %s", strings.Join(path[:n+1], "."),
 					strings.Join(slices.Sorted(maps.Keys(fields)), ", "))
 			}
 			t = field
@@ -141,11 +141,11 @@ func (s filterScope) resolve(path []string) (reflect.Type, error) {
 			t = t.Elem()
 		case reflect.Slice:
 			if _, err := strconv.ParseUint(part, 10, 31); err != nil {
-				return nil, fmt.Errorf("%q is not a position in the list %s", part, parent)
+				return nil, fmt.Errorf("%q is not a valid index for list %s", part, parent)
 			}
 			t = t.Elem()
 		default:
-			return nil, fmt.Errorf("%s has no field %q: it is %s", parent, part, kindName(t))
+			return nil, fmt.Errorf("%s is %s and has no field %q", parent, kindName(t), part)
 		}
 	}
 	return t, nil

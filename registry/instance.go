@@ -9,92 +9,94 @@ import (
 	"strings"
 )
 
-// DefaultWeight is the weight of an instance that is registered without one.
+// DefaultWeight is the weight given to an instance that is registered without one.
 const DefaultWeight = 100
 
 // Instance is one running copy of a service.
 //
-// The client sets the fields up to RegistrationID. The registry sets the others and ignores them in
-// a registration, so that a client can register what it has read. All readers share the instances
-// that the registry returns, so do not change them. Change a copy from [Instance.Clone] instead.
+// The fields up to and including RegistrationID are set by the client. The remaining fields are set
+// by the registry and ignored on registration, so an instance that was read from the registry can
+// be registered again as is. Instances returned by the registry are shared between all readers and
+// must not be modified; use [Instance.Clone] to obtain a copy.
 //
-// In Go, the zero value of a field means that it is not set, so it gets its default.
-// In a JSON request, an explicit zero is refused.
+// In Go, a field with the zero value is treated as unset and takes its default. In a JSON request,
+// an explicit zero is rejected.
 type Instance struct {
-	Service string `json:"service" bexpr:"service"` // in any case; the registry returns it in lower case
-	ID      string `json:"id,omitempty" bexpr:"id"` // unique within the service; default "<address>:<port>"
+	Service string `json:"service" bexpr:"service"` // case-insensitive; the registry returns it in lowercase
+	ID      string `json:"id,omitempty" bexpr:"id"` // unique per service; defaults to "<address>:<port>"
 	Address string `json:"address" bexpr:"address"` // an IP address or a host name
 	Port    int    `json:"port" bexpr:"port"`
 	Zone    string `json:"zone,omitempty" bexpr:"zone"`
 
-	// Weight sets the instance's share of the calls, relative to the other instances. It is 1 to
-	// 65,535, and the default is [DefaultWeight].
+	// Weight determines the instance's share of traffic relative to the other instances. It must be
+	// between 1 and 65,535 and defaults to [DefaultWeight].
 	Weight int `json:"weight,omitempty" bexpr:"weight"`
 
-	Tags     []string          `json:"tags,omitempty" bexpr:"tags"` // a set: the order does not matter
+	Tags     []string          `json:"tags,omitempty" bexpr:"tags"` // treated as an unordered set
 	Metadata map[string]string `json:"metadata,omitempty" bexpr:"metadata"`
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
 
-	// Identity means that the instance accepts mutual TLS at its port, with a certificate of its
-	// service. The Go SDK sets it for a listener.
+	// Identity is true if the instance accepts mTLS connections on its port and presents a
+	// certificate issued for its service. The Go SDK sets it when registering a listener.
 	Identity bool `json:"identity,omitempty" bexpr:"identity"`
 
-	// DisplayName is Service as it was registered, if that had capital letters.
-	// It is only for display; see [Instance.Spelling].
+	// DisplayName is the service name as originally registered. It is set only if that name
+	// contained uppercase letters, and is intended for display only; see [Instance.Spelling].
 	DisplayName string `json:"display_name,omitempty" bexpr:"-"`
 
-	// RegistrationID is a random string that identifies the process which has registered the
-	// instance. It is optional. A registration with a new one supersedes the previous process,
-	// whose operations then fail with [ErrSuperseded]. The Go SDK sets it by itself.
+	// RegistrationID is an optional random string that identifies the process that registered the
+	// instance. Registering with a new ID supersedes the previous process, whose operations then
+	// fail with [ErrSuperseded]. The Go SDK sets it automatically.
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
 
-	// Status is the worst status among Reported, the lease, the checks and the host. Unhealthy is
-	// worse than unknown, and unknown is worse than healthy.
+	// Status is the aggregate health of the instance: the worst status among Reported, the lease,
+	// the checks and the host. Unhealthy is worse than unknown, which is worse than healthy.
 	Status      Status      `json:"status" bexpr:"status"`
-	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease has expired and was not revived
-	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the last report about the instance itself
+	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease expired and has not been renewed
+	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the latest instance-level health report
 	Maintenance Maintenance `json:"maintenance" bexpr:"maintenance"`
 
-	// FailingHostCheck is the name of the host's check that makes the instance unhealthy, shortened
-	// to 64 bytes. Only hosts of Consul's API have checks.
+	// FailingHostCheck is the name of the host-level check that is making the instance unhealthy,
+	// truncated to 64 bytes. Only hosts registered through Consul's API have checks.
 	FailingHostCheck string `json:"failing_host_check,omitempty" bexpr:"failing_host_check"`
 
-	// StatusSince is when Status last changed, a maintenance began or ended, or the instance was
-	// created.
+	// StatusSince is the time at which Status last changed or the instance last entered or left
+	// maintenance. Initially, it is the time at which the instance was created.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
 
-	// CreateIndex is the index of the first registration, and ModifyIndex the index of the last
-	// change that watchers see. Incarnation is the index of the last registration that changed the
-	// instance.
+	// CreateIndex is the index of the first registration. ModifyIndex is the index of the most
+	// recent change that was visible to watchers. Incarnation is the index of the most recent
+	// registration that modified the instance.
 	CreateIndex uint64 `json:"create_index" bexpr:"create_index"`
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"`
 	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`
 
-	// LeaseIndex identifies the current lease: the index of the last registration or revival.
-	// It is 0 without a lease.
+	// LeaseIndex identifies the current lease by the index at which the instance was last
+	// registered or its expired lease was last revived. It is zero if the instance has no lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
-	// ReportedBy is the registration ID that came with Reported. It is empty if the report did not
-	// come from the instance's own process, but for example from an operator.
+	// ReportedBy is the registration ID that was sent with Reported. It is empty if the report came
+	// from a source other than the instance's own process, such as an operator.
 	ReportedBy string `json:"-" bexpr:"-"`
 
-	// MaintenanceBy is the client that began the maintenance. If a server retains too many
-	// maintenances of deregistered instances, it ends one of the client that has the most.
+	// MaintenanceBy identifies the client that enabled maintenance. When a server is retaining too
+	// many maintenance records for deregistered instances, it evicts a record of the client that
+	// holds the most.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
-	// Superseded has the registration IDs of the last processes before the current one, the newest
+	// Superseded lists the registration IDs of the most recently superseded processes, newest
 	// first.
 	Superseded []string `json:"-" bexpr:"-"`
 
 	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API
 }
 
-// Spelling returns the name of the service as this instance has registered it.
-// Use Service to compare names.
+// Spelling returns the service name with the capitalization that the instance was registered with.
+// To compare names, use the Service field instead.
 func (i *Instance) Spelling() string { return cmp.Or(i.DisplayName, i.Service) }
 
-// Clone returns a deep copy.
+// Clone returns a deep copy of i.
 func (i *Instance) Clone() *Instance {
 	c := *i
 	c.Tags = slices.Clone(i.Tags)
@@ -117,10 +119,10 @@ func (i *Instance) Clone() *Instance {
 	return &c
 }
 
-// Normalize returns a deep copy in the form in which instances are compared and stored: with
-// defaults for missing fields, the service and the address in their canonical forms, each tag once,
-// nil for empty lists and maps, and without the fields that the registry sets. Call
-// [Instance.Validate] on the result.
+// Normalize returns a deep copy of i in the canonical form used for comparison and storage. It
+// applies defaults to unset fields, canonicalizes the service name and address, removes duplicate
+// tags, replaces empty slices and maps with nil, and clears the fields that are set by the
+// registry. Call [Instance.Validate] on the result.
 func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
 	n.clearRegistryFields()
@@ -205,10 +207,10 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// SameDocument reports whether two normalized or stored instances have the same values in the
-// fields that a client sets. It ignores the registration ID, the display name, and the order of
-// tags and checks. For instances of Consul's API, the order of tags counts, and so do the results
-// of checks that only a registration sets.
+// SameDocument reports whether i and other are equal in all client-supplied fields. Both must be
+// normalized or come from a registry. The registration ID, the display name, and the order of tags
+// and checks are ignored. For instances registered through Consul's API, tag order is significant,
+// as is the result of any check whose status can only be set by a registration.
 func (i *Instance) SameDocument(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&
@@ -224,19 +226,19 @@ func (i *Instance) SameDocument(other *Instance) bool {
 		i.sameConsulDocument(other)
 }
 
-// Lease requires a client to send heartbeats for its instance. If none arrives for the TTL, the
-// lease expires and the instance becomes unhealthy.
+// Lease requires a client to send periodic heartbeats for its instance. If no heartbeat arrives
+// within the TTL, the lease expires and the instance becomes unhealthy.
 //
-// Only a Muster server measures the TTL. A [Registry] stores the lease, but never lets it expire.
+// The TTL is enforced only by a Muster server. A [Registry] stores the lease but never expires it.
 type Lease struct {
 	TTL Duration `json:"ttl" bexpr:"ttl"`
 
-	// DeregisterAfter deregisters the instance when the lease has been expired for this long.
-	// 0 means never.
+	// DeregisterAfter is how long the lease may remain expired before the instance is deregistered
+	// automatically. Zero disables automatic deregistration.
 	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"`
 
-	// ExpiredAt is when the registry recorded the expiry. It is 0 unless [Instance.Expired] is
-	// true. The registry sets it.
+	// ExpiredAt is the time at which the registry recorded the expiry. It is set by the registry
+	// and is zero unless [Instance.Expired] is true.
 	ExpiredAt Time `json:"expired_at,omitempty" bexpr:"-"`
 }
 

@@ -2,26 +2,27 @@ package registry
 
 import "time"
 
-// MaintenanceRetention is how long the maintenance of a deregistered instance is retained. It
-// continues if the instance is registered again in time, so that the restart of an application does
-// not undo the decision of an operator.
+// MaintenanceRetention is how long the registry remembers that a deregistered instance was in
+// maintenance. If the instance registers again within this period, it is still in maintenance, so
+// restarting an application does not undo an operator's decision.
 const MaintenanceRetention = 24 * time.Hour
 
 // maxRetained limits the maintenances that a [Registry] retains. Beyond it, the oldest one ends.
 const maxRetained = 10_000
 
-// Maintenance takes an instance out of discovery without deregistering it.
+// Maintenance describes an instance's maintenance mode. An instance in maintenance stays registered
+// but is excluded from discovery.
 type Maintenance struct {
 	Enabled bool   `json:"enabled" bexpr:"enabled"`
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 
-	// Host names a host in maintenance, if that is the only reason for the maintenance of the
-	// instance. Only a server sets it. The maintenance of the instance then ends together with the
-	// maintenance of the host.
+	// Host is the name of the instance's host if the instance is in maintenance only because that
+	// host is. In that case, the instance leaves maintenance when the host does. Host is set only
+	// by a Muster server.
 	Host string `json:"host,omitempty" bexpr:"host"`
 }
 
-// Validate returns an [InvalidError] unless the reason is a printable string of at most
+// Validate returns an [InvalidError] if Reason contains unprintable characters or is longer than
 // [MaxReasonBytes].
 func (m Maintenance) Validate() error { return validateText("reason", m.Reason, 0, MaxReasonBytes) }
 

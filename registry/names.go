@@ -5,15 +5,16 @@ import (
 	"strings"
 )
 
-// ValidName reports whether s can be the name of a service or the ID of an instance: 1 to
-// [MaxNameBytes] characters of "A-Z a-z 0-9 . _ : - /", without a dot at the beginning. A slash has
-// no meaning, but "." and ".." must not stand between slashes, because a proxy could resolve them
-// as a path.
+// ValidName reports whether s is a valid service name or instance ID. A valid name consists of 1 to
+// [MaxNameBytes] characters from the set "A-Z a-z 0-9 . _ : - /" and does not start with a dot.
+// Slashes have no special meaning, but the segments "." and ".." are not allowed, because a proxy
+// could resolve them as relative path elements.
 func ValidName(s string) bool { return validateName("", s) == nil }
 
-// FoldName returns the name of a service in lower case. Names match in any case, and the registry
-// stores and returns this form. Only ASCII letters change, so an invalid name stays invalid:
-// [strings.ToLower] would turn the Kelvin sign into a "k".
+// FoldName returns the lowercase form of a service name. Service names are case-insensitive, and
+// the registry stores and returns them in this form. Only ASCII letters are converted, so that an
+// invalid name remains invalid; [strings.ToLower], by contrast, would turn the Kelvin sign into
+// "k".
 func FoldName(name string) string {
 	var folded []byte // It stays nil for a name in lower case, because a balancer folds a name for each call.
 	for n, c := range []byte(name) {
@@ -38,19 +39,19 @@ func validateName(field, s string) error {
 	}
 	for _, r := range s {
 		if !isAlphanumeric(r) && !strings.ContainsRune("._:-/", r) {
-			return invalid(field, `must consist of A-Z a-z 0-9 . _ : - and /, without %q`, r)
+			return invalid(field, `contains invalid character %q; allowed characters are A-Z a-z 0-9 . _ : - /`, r)
 		}
 	}
 	for segment := range strings.SplitSeq(s, "/") {
 		if segment == "." || segment == ".." {
-			return invalid(field, `must not contain %q between slashes: %q`, segment, s)
+			return invalid(field, `must not contain %q as a path segment: %q`, segment, s)
 		}
 	}
 	return nil
 }
 
-// ValidateNames returns an [InvalidError] unless the name of a service and the ID of an instance
-// are valid; see [ValidName].
+// ValidateNames returns an [InvalidError] if the service name or the instance ID is invalid; see
+// [ValidName].
 func ValidateNames(service, id string) error {
 	if err := validateName("service", service); err != nil {
 		return err
@@ -58,8 +59,8 @@ func ValidateNames(service, id string) error {
 	return validateName("id", id)
 }
 
-// ValidateRegistrationID returns an [InvalidError] unless s is empty or a name of up to 64 bytes;
-// see [ValidName].
+// ValidateRegistrationID returns an [InvalidError] if s is not a valid registration ID. A
+// registration ID is either empty or a valid name of at most 64 bytes; see [ValidName].
 func ValidateRegistrationID(s string) error {
 	const field = "registration_id"
 	switch {

@@ -12,50 +12,53 @@ import (
 	"time"
 )
 
-// Policy says how callers call a service: which versions get the calls, how long a call may take,
-// and what is retried. All fields are optional. A policy may exist before its service, and outlasts
-// it. All readers share the policy that a registry returns, so do not change it. Change a copy from
-// [Policy.Clone] instead.
+// Policy controls how callers call a service: how traffic is split between versions, how long a
+// call may take, and which calls are retried. All fields are optional. A policy can be created
+// before its service exists, and it remains after the service is gone. Policies returned by a
+// registry are shared between all readers and must not be modified; use [Policy.Clone] to obtain a
+// copy.
 type Policy struct {
-	Service string `json:"service,omitempty"` // in lower case
+	Service string `json:"service,omitempty"` // the service name, in lowercase
 
-	// Split gives versions fixed shares of the calls. It can't be set together with AutoRollout.
+	// Split assigns fixed shares of traffic to versions. Split and AutoRollout are mutually
+	// exclusive.
 	Split Split `json:"split,omitempty"`
 
-	// AutoRollout enables automatic rollouts, and is the duration of each one: 10 s to 24 h. When a
-	// policy is set, nil keeps the current value, and a pointer to 0 disables them.
+	// AutoRollout enables automatic rollouts and sets the duration of each rollout, which must be
+	// between 10 s and 24 h. When setting a policy, use nil to keep the current value or a pointer
+	// to zero to disable automatic rollouts.
 	AutoRollout *Duration `json:"auto_rollout,omitempty"`
 
 	Sticky Sticky `json:"sticky,omitzero"`
 
-	// PinHeader is the request header with which a call can ask for a version.
+	// PinHeader is the name of a request header that pins a call to a specific version.
 	PinHeader string `json:"pin_header,omitempty"`
 
-	// Timeout limits a call with all its tries, and TryTimeout limits one try. Both end when the
-	// response headers arrive.
+	// Timeout limits the duration of a call, including all of its tries. TryTimeout limits a single
+	// try. Both apply only until the response headers arrive.
 	Timeout    Duration `json:"timeout,omitempty"`
 	TryTimeout Duration `json:"try_timeout,omitempty"`
 
-	// Retries is how many tries may follow the first one.
-	// If it is nil, each caller uses its own default.
+	// Retries is the maximum number of additional tries after the first. If it is nil, each caller
+	// uses its own default.
 	Retries *int `json:"retries,omitempty"`
 
-	// Routes override the timeouts and the retries for some paths; see [Policy.RouteFor].
+	// Routes overrides the timeouts and retries for specific path prefixes; see [Policy.RouteFor].
 	Routes []Route `json:"routes,omitempty"`
 
-	// Access says who may call. Only an operator can change it.
-	// When a policy is set, nil keeps the current rules, and a pointer to the zero value removes
+	// Access determines which callers may call the service. Only an operator can change it. When
+	// setting a policy, use nil to keep the current rules or a pointer to the zero value to remove
 	// them.
 	Access *Access `json:"access,omitempty"`
 
-	// The registry sets these fields, and ignores the values that a client sends.
+	// The following fields are set by the registry. Values sent by a client are ignored.
 	ModifyIndex uint64   `json:"modify_index,omitempty"`
-	SplitSince  Time     `json:"split_since,omitempty"` // when the split was last changed; 0 without one
-	Rollouts    Rollouts `json:"rollouts,omitempty"`    // empty without AutoRollout
+	SplitSince  Time     `json:"split_since,omitempty"` // when Split last changed; zero if there is no split
+	Rollouts    Rollouts `json:"rollouts,omitempty"`    // empty unless AutoRollout is enabled
 }
 
-// RolloutDuration returns the value of AutoRollout, or 0 if automatic rollouts are disabled.
-// p can be nil.
+// RolloutDuration returns the value of AutoRollout, or zero if automatic rollouts are disabled or p
+// is nil.
 func (p *Policy) RolloutDuration() time.Duration {
 	if p == nil || p.AutoRollout == nil {
 		return 0
@@ -63,7 +66,7 @@ func (p *Policy) RolloutDuration() time.Duration {
 	return time.Duration(*p.AutoRollout)
 }
 
-// KnownRollouts returns the field Rollouts, or nil if p is nil.
+// KnownRollouts returns p.Rollouts, or nil if p is nil.
 func (p *Policy) KnownRollouts() Rollouts {
 	if p == nil {
 		return nil
@@ -71,8 +74,9 @@ func (p *Policy) KnownRollouts() Rollouts {
 	return p.Rollouts
 }
 
-// EffectiveSplit returns the shares that a caller with these healthy instances follows: the field
-// Split, or else [Rollouts.Split]. p can be nil. Do not change the result.
+// EffectiveSplit returns the traffic split that a caller should apply, given the healthy instances
+// it knows about. This is p.Split if it is not empty, and the result of [Rollouts.Split] otherwise.
+// It is safe to call on a nil Policy. The result must not be modified.
 func (p *Policy) EffectiveSplit(healthy iter.Seq[*Instance]) Split {
 	if p != nil && len(p.Split) > 0 {
 		return p.Split
@@ -80,35 +84,36 @@ func (p *Policy) EffectiveSplit(healthy iter.Seq[*Instance]) Split {
 	return p.KnownRollouts().Split(healthy)
 }
 
-// Sticky names the header or the cookie that identifies a user.
-// Calls with the same value go to the same version.
+// Sticky names the header or cookie that identifies a user. Calls that carry the same value are
+// routed to the same version.
 type Sticky struct {
 	Header string `json:"header,omitempty"`
 	Cookie string `json:"cookie,omitempty"`
 }
 
-// Route has the settings for the calls whose path begins with a prefix.
-// A setting that it lacks comes from the [Policy].
+// Route holds the settings for calls whose path starts with Prefix. Unset fields are inherited from
+// the [Policy].
 type Route struct {
 	Prefix string `json:"prefix"`
 
-	// Idempotent allows callers to repeat a call whatever its method is.
-	// That includes POST and gRPC.
+	// Idempotent marks matching calls as safe to retry regardless of their method, including POST
+	// requests and gRPC calls.
 	Idempotent bool `json:"idempotent,omitempty"`
 
-	// Timeout is that of the policy if it is nil. A pointer to 0 turns the timeout off.
+	// Timeout overrides the policy's timeout unless it is nil. A pointer to zero disables the
+	// timeout.
 	Timeout *Duration `json:"timeout,omitempty"`
 
 	TryTimeout Duration `json:"try_timeout,omitempty"`
 	Retries    *int     `json:"retries,omitempty"`
 }
 
-// RouteFor returns the settings for a path. It takes the route with the longest matching prefix, if
-// there is one, and fills the missing settings from the policy. Timeout is never nil in the result,
-// and 0 means no limit.
+// RouteFor returns the effective settings for a path. It selects the route with the longest
+// matching prefix, if any, and fills in unset fields from the policy. The returned Timeout is never
+// nil; a value of zero means no timeout.
 //
-// A route that asks for more time than the policy gives does not inherit TryTimeout, which would
-// end its calls early.
+// A route that allows more time than the policy does not inherit the policy's TryTimeout, because
+// that would cut its calls short.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {
@@ -133,15 +138,15 @@ func (r Route) extendsTimeout(ofPolicy Duration) bool {
 	return *r.Timeout == 0 || *r.Timeout > ofPolicy
 }
 
-// Version returns the metadata "version", by which a [Split] divides the instances.
-// It is empty if there is none.
+// Version returns the value of the "version" metadata key, or "" if it is not set. A [Split] groups
+// instances by this value.
 func (i *Instance) Version() string { return i.Metadata["version"] }
 
-// Split gives versions their shares of the calls, in percent and in steps of 0.01.
-// The instances of all other versions share the rest.
+// Split maps versions to their share of traffic, as a percentage in increments of 0.01. The
+// remaining traffic is shared by the instances of all unlisted versions.
 type Split map[string]float64
 
-// Rest returns the share in percent that is left for the versions that are not listed.
+// Rest returns the percentage of traffic that remains for unlisted versions.
 func (s Split) Rest() float64 {
 	hundredths := 10_000.0 // Whole numbers add up without rounding errors.
 	for _, share := range s {
@@ -150,14 +155,14 @@ func (s Split) Rest() float64 {
 	return hundredths / 100
 }
 
-// Lists reports whether a version has a share of its own, which may be 0.
+// Lists reports whether the split assigns an explicit share to version, even a share of zero.
 func (s Split) Lists(version string) bool {
 	_, listed := s[version]
 	return listed
 }
 
-// Share returns the share of a version in percent.
-// For a version that is not listed, it returns [Split.Rest].
+// Share returns the percentage of traffic assigned to version. For an unlisted version, it returns
+// [Split.Rest].
 func (s Split) Share(version string) float64 {
 	if share, listed := s[version]; listed {
 		return share
@@ -165,7 +170,7 @@ func (s Split) Share(version string) float64 {
 	return s.Rest()
 }
 
-// String returns a text such as "2.3=0% 2.4=5%".
+// String formats the split in the form "2.3=0% 2.4=5%".
 func (s Split) String() string {
 	var parts []string
 	for _, version := range slices.Sorted(maps.Keys(s)) {
@@ -174,7 +179,7 @@ func (s Split) String() string {
 	return strings.Join(parts, " ")
 }
 
-// Clone returns a copy that shares no memory with p.
+// Clone returns a deep copy of p.
 func (p *Policy) Clone() *Policy {
 	c := *p
 	c.Split = maps.Clone(p.Split)
@@ -201,8 +206,8 @@ func (p *Policy) Clone() *Policy {
 	return &c
 }
 
-// Normalize returns a copy with the service in lower case, and without the fields that the registry
-// sets.
+// Normalize returns a copy of p with the service name converted to lowercase. Fields that are set
+// by the registry are cleared.
 func (p *Policy) Normalize() Policy {
 	c := p.Clone()
 	c.Service = FoldName(p.Service)
@@ -221,8 +226,8 @@ func (p *Policy) document() string {
 	return string(encoded)
 }
 
-// SetPolicy returns the policy that replaces old, which can be nil. It returns old if nothing
-// changes. The new policy must be normalized.
+// SetPolicy returns the policy that results from replacing old with next, or old itself if nothing
+// changed. The old policy may be nil, and next must be normalized.
 func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	next.Access = cmp.Or(next.Access, old.AccessRules())
 	if next.Access.IsEmpty() {

@@ -5,21 +5,22 @@ import (
 	"slices"
 )
 
-// StatusAny in a [Query] selects instances with any status, including those in maintenance.
+// StatusAny makes a [Query] select instances regardless of their status, including instances in
+// maintenance.
 const StatusAny Status = "any"
 
-// Query selects instances of a service that match all of its fields. The zero Query is a plain
-// discovery: it selects the instances that are healthy and not in maintenance.
+// Query selects instances of a service. An instance must match every field that is set. The zero
+// Query selects the instances that are healthy and not in maintenance.
 type Query struct {
-	Status   Status // empty means [Healthy]; only [StatusAny] selects instances in maintenance
+	Status   Status // defaults to [Healthy]; only [StatusAny] includes instances in maintenance
 	Tags     []string
 	Zone     string
 	Metadata map[string]string
 	Filter   *Filter
 }
 
-// Validate returns an [InvalidError] if the status is not valid, or if the query asks for more tags
-// or metadata than an instance can have.
+// Validate returns an [InvalidError] if the status is invalid or the query specifies too many tags
+// or metadata pairs.
 func (q Query) Validate() error {
 	switch q.Status {
 	case "", Healthy, Unhealthy, Unknown, StatusAny:
@@ -31,7 +32,7 @@ func (q Query) Validate() error {
 	return invalid("status", "must be %q, %q, %q or %q, not %q", Healthy, Unhealthy, Unknown, StatusAny, q.Status)
 }
 
-// IsZero reports whether the query is a plain discovery.
+// IsZero reports whether none of the query's fields are set.
 func (q Query) IsZero() bool {
 	return q.Status == "" &&
 		len(q.Tags) == 0 &&
@@ -40,7 +41,7 @@ func (q Query) IsZero() bool {
 		q.Filter == nil
 }
 
-// Match reports whether the query selects an instance.
+// Match reports whether i matches the query.
 func (q Query) Match(i *Instance) bool {
 	if q.Status != StatusAny {
 		if i.Status != cmp.Or(q.Status, Healthy) || i.Maintenance.Enabled {

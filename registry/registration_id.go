@@ -11,8 +11,9 @@ import (
 // successor with its next heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether the instance belongs to another process than the one with the given
-// registration ID. It returns false if that ID is empty, or if the instance has no registration ID.
+// Supersedes reports whether the instance is owned by a process other than the one with the given
+// registration ID. It returns false if either registrationID or the instance's own registration ID
+// is empty.
 func (i *Instance) Supersedes(registrationID string) bool {
 	if registrationID == "" || i.RegistrationID == "" {
 		return false
@@ -20,8 +21,8 @@ func (i *Instance) Supersedes(registrationID string) bool {
 	return registrationID != i.RegistrationID
 }
 
-// VerifyProcess returns an [ErrSuperseded] that names the newer process if [Instance.Supersedes] is
-// true.
+// VerifyProcess returns an error that matches [ErrSuperseded] if [Instance.Supersedes] reports true
+// for registrationID. The error message includes the address of the newer process.
 func (i *Instance) VerifyProcess(registrationID string) error {
 	if i.Supersedes(registrationID) {
 		return superseded(i)
@@ -50,7 +51,7 @@ func (i *Instance) setRegistrationIDs(old *Instance) error {
 }
 
 func superseded(i *Instance) error {
-	return fmt.Errorf("%w: %q of service %q, at address %s and port %d; "+
-		"processes that run side by side need different ids",
+	return fmt.Errorf("%w: %q of service %q is now at address %s, port %d; "+
+		"processes that run concurrently must use different instance IDs",
 		ErrSuperseded, i.ID, i.Service, i.Address, i.Port)
 }

@@ -4,12 +4,13 @@ import (
 	"slices"
 )
 
-// Register applies the rules of [Registry.Register] to a normalized instance. Old is nil if the
-// instance is new. The error is [ErrSuperseded].
+// Register applies the registration of a normalized instance as described in [Registry.Register].
+// For a new instance, old is nil. Register returns [ErrSuperseded] if the registering process has
+// already been superseded.
 //
-// Every registration starts a new lease, and restarts the TTLs of checks. If the old lease has
-// expired, the report and the results of checks are dropped. A report that a process has made about
-// itself is also dropped when another process takes the instance over.
+// Every registration starts a new lease and restarts the TTLs of the instance's checks. If the
+// previous lease had expired, the latest report and the check results are discarded. A report that
+// a process made about itself is also discarded when another process takes over the instance.
 func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err

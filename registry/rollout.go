@@ -9,18 +9,19 @@ import (
 	"time"
 )
 
-// RolloutState says what has become of a version under automatic rollouts.
+// RolloutState is the state of a version's automatic rollout.
 type RolloutState string
 
-// The states. The last three are verdicts.
+// These are the rollout states. Every state except RolloutRunning is a verdict that ends the
+// rollout.
 const (
-	RolloutRunning    RolloutState = "running"     // the version is the canary
-	RolloutPromoted   RolloutState = "promoted"    // it is accepted
-	RolloutSkipped    RolloutState = "skipped"     // it is accepted without a comparison
-	RolloutRolledBack RolloutState = "rolled_back" // it is rejected
+	RolloutRunning    RolloutState = "running"     // the version is the current canary
+	RolloutPromoted   RolloutState = "promoted"    // the version was accepted
+	RolloutSkipped    RolloutState = "skipped"     // the version was accepted without a comparison
+	RolloutRolledBack RolloutState = "rolled_back" // the version was rejected
 )
 
-// RolloutStates returns all states.
+// RolloutStates returns all rollout states.
 func RolloutStates() []RolloutState {
 	return []RolloutState{RolloutRunning, RolloutPromoted, RolloutSkipped, RolloutRolledBack}
 }
@@ -28,45 +29,51 @@ func RolloutStates() []RolloutState {
 // Accepted reports whether a version in this state belongs to the baseline.
 func (s RolloutState) Accepted() bool { return s == RolloutPromoted || s == RolloutSkipped }
 
-// Words returns the state for people, such as "rolled back".
+// Words returns the state in human-readable form, such as "rolled back".
 func (s RolloutState) Words() string { return strings.ReplaceAll(string(s), "_", " ") }
 
 const (
-	// DefaultRolloutDuration is the value that 'muster rollout enable' gives [Policy.AutoRollout].
+	// DefaultRolloutDuration is the value to which 'muster rollout enable' sets
+	// [Policy.AutoRollout] by default.
 	DefaultRolloutDuration = 4 * time.Minute
 
-	// FirstStepCap is the highest share of a canary in the first step of its rollout, in percent.
+	// FirstStepCap is the maximum percentage of traffic that a canary receives during the first
+	// step of its rollout.
 	FirstStepCap = 5
 
-	// RolloutGracePeriod is how long the canary or the baseline can be down before that ends a rollout.
+	// RolloutGracePeriod is how long the canary or the baseline may be down before the rollout is
+	// ended.
 	RolloutGracePeriod = 30 * time.Second
 
 	allCalls = 100 // in percent
 )
 
-// Rollout is the record of one version of a service with automatic rollouts.
+// Rollout records the automatic rollout of one version of a service.
 type Rollout struct {
 	Version string       `json:"version"`
 	State   RolloutState `json:"state"`
 
-	// Cap limits the share of the canary in the first step, in percent. It is 0 afterwards.
+	// Cap is the maximum percentage of traffic that the canary receives during the first step. It
+	// is zero after that step.
 	Cap float64 `json:"cap,omitempty"`
 
-	// Only the nodes have the details. Watchers of the service do not need them.
+	// RolloutDetails is populated only on the nodes. It is not sent to watchers of the service,
+	// which do not need it.
 	RolloutDetails `json:"-"`
 }
 
-// RolloutDetails has the parts of a [Rollout] that do not affect load balancing.
+// RolloutDetails holds the parts of a [Rollout] that do not affect load balancing.
 type RolloutDetails struct {
 	ID        uint64        `json:"id"` // the index at which the rollout started
 	StartedAt Time          `json:"started_at"`
 	Since     Time          `json:"since"`           // when the state last changed
-	Reason    RolloutReason `json:"reason,omitzero"` // for the verdict
+	Reason    RolloutReason `json:"reason,omitzero"` // the reason for the verdict
 }
 
-// Share returns the canary's share of the calls in percent, in steps of 0.01. The arguments are the
-// total weights of the healthy instances on each side. The result is the canary's fair share, which
-// is its part of the weight, limited by Cap. Without a baseline, the canary gets all calls.
+// Share returns the percentage of traffic that the canary should receive, in increments of 0.01.
+// The arguments are the total weights of the healthy canary and baseline instances. The share is
+// proportional to the canary's weight and is limited by Cap. If baselineWeight is zero, the canary
+// receives all traffic.
 func (r *Rollout) Share(canaryWeight, baselineWeight int) float64 {
 	switch {
 	case canaryWeight == 0:
@@ -78,11 +85,12 @@ func (r *Rollout) Share(canaryWeight, baselineWeight int) float64 {
 	return min(hundredths/100, cmp.Or(r.Cap, allCalls))
 }
 
-// Rollouts has one record for each version that a service remembers, in the order in which their
-// rollouts started. Only the last one can be running. A version without a record is new.
+// Rollouts holds one record for each known version of a service, ordered by when the rollout
+// started. Only the last rollout can be running. A version without a record is considered new.
 type Rollouts []Rollout
 
-// Find returns the record of a version, or nil. The result points into the list.
+// Find returns the record for version, or nil if there is none. The returned pointer refers to an
+// element of rs.
 func (rs Rollouts) Find(version string) *Rollout {
 	for n := range slices.Backward(rs) {
 		if rs[n].Version == version {
@@ -92,7 +100,8 @@ func (rs Rollouts) Find(version string) *Rollout {
 	return nil
 }
 
-// Latest returns the rollout that started last, or nil. The result points into the list.
+// Latest returns the most recently started rollout, or nil if rs is empty. The returned pointer
+// refers to an element of rs.
 func (rs Rollouts) Latest() *Rollout {
 	if len(rs) == 0 {
 		return nil
@@ -100,7 +109,8 @@ func (rs Rollouts) Latest() *Rollout {
 	return &rs[len(rs)-1]
 }
 
-// Running returns the rollout that has not ended, or nil. The result points into the list.
+// Running returns the rollout in progress, or nil if there is none. The returned pointer refers to
+// an element of rs.
 func (rs Rollouts) Running() *Rollout {
 	if r := rs.Latest(); r != nil && r.State == RolloutRunning {
 		return r
@@ -108,20 +118,20 @@ func (rs Rollouts) Running() *Rollout {
 	return nil
 }
 
-// IsCanary reports whether the rollout of a version is running.
+// IsCanary reports whether version is currently being rolled out.
 func (rs Rollouts) IsCanary(version string) bool {
 	r := rs.Running()
 	return r != nil && r.Version == version
 }
 
-// IsRejected reports whether a version was rolled back.
+// IsRejected reports whether version was rolled back.
 func (rs Rollouts) IsRejected(version string) bool {
 	r := rs.Find(version)
 	return r != nil && r.State == RolloutRolledBack
 }
 
-// InBaseline reports whether a version is accepted. Instances without a version always belong to the
-// baseline, and so do those whose version [ValidateVersion] refuses.
+// InBaseline reports whether version has been accepted into the baseline. The empty version always
+// belongs to the baseline, as does any version that fails [ValidateVersion].
 func (rs Rollouts) InBaseline(version string) bool {
 	if r := rs.Find(version); r != nil {
 		return r.State.Accepted()
@@ -129,9 +139,9 @@ func (rs Rollouts) InBaseline(version string) bool {
 	return ValidateVersion(version) != nil
 }
 
-// Split returns the shares that the rollouts give to the versions of a caller's healthy instances.
-// It lists the canary and the rejected versions, and leaves the rest to the baseline. It is empty if
-// all instances belong to the baseline.
+// Split returns the traffic split that results from the rollouts, given the healthy instances that
+// a caller knows about. It lists the canary and any rejected versions; the remaining traffic goes
+// to the baseline. The split is empty if all instances belong to the baseline.
 func (rs Rollouts) Split(healthy iter.Seq[*Instance]) Split {
 	if len(rs) == 0 {
 		return nil

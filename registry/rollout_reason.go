@@ -1,71 +1,106 @@
 package registry
 
-// RolloutReason explains the verdict of a rollout with a code and the figures behind it.
+// RolloutReason explains a rollout's verdict. It consists of a reason code and the supporting
+// statistics.
 type RolloutReason struct {
 	Code RolloutReasonCode `json:"code"`
 
-	// Canary and Baseline have the figures that the leader has seen. Those that were compared can cover
-	// only the last calls. They are zero if an operator or another version has ended the rollout.
+	// Canary and Baseline hold the statistics observed by the leader. The values that were compared
+	// may cover only the most recent calls. Both fields are zero if the rollout was ended by an
+	// operator or superseded by another version.
 	Canary   RolloutFigures `json:"canary,omitzero"`
 	Baseline RolloutFigures `json:"baseline,omitzero"`
 
-	// SupersededBy is the newer version, with [VerdictSuperseded].
+	// SupersededBy is the newer version that ended the rollout. It is set only if Code is
+	// [VerdictSuperseded].
 	SupersededBy string `json:"superseded_by,omitempty"`
 }
 
-// RolloutFigures describes the canary or the baseline during a rollout. It counts only the first try
-// of each call.
+// RolloutFigures holds the statistics for either the canary or the baseline during a rollout. Only
+// the first try of each call is counted.
 type RolloutFigures struct {
 	Calls        uint64 `json:"calls"`
-	Successful   uint64 `json:"successful"`    // with a status below 400
-	Failed       uint64 `json:"failed"`        // with 5xx, 429 or no response
-	Stalled      uint64 `json:"stalled"`       // without response headers for 15 s, whatever came afterwards
-	ClientErrors uint64 `json:"client_errors"` // with another status of 4xx
+	Successful   uint64 `json:"successful"`    // calls with a status below 400
+	Failed       uint64 `json:"failed"`        // calls with a 5xx or 429 status, or with no response
+	Stalled      uint64 `json:"stalled"`       // calls with no response headers within 15 s, regardless of outcome
+	ClientErrors uint64 `json:"client_errors"` // calls with a 4xx status other than 429
 
-	// Crashes counts how often instances have crashed or turned unhealthy. Instances that do so
-	// together count once.
+	// Crashes is the number of times that an instance crashed or became unhealthy. Instances that
+	// fail at the same time count as one crash.
 	Crashes uint64 `json:"crashes"`
 
-	// The latencies leave out errors and the warm-up. They are 0 if there are no other calls.
+	// Median and P90 are latency percentiles, excluding errors and calls during the warm-up period.
+	// They are zero if no calls qualify.
 	Median Duration `json:"median"`
 	P90    Duration `json:"p90"`
 }
 
-// RolloutReasonCode identifies the rule that has ended a rollout. The codes are stored.
+// RolloutReasonCode identifies the rule that ended a rollout. The codes are persisted, so their
+// values must not change.
 type RolloutReasonCode string
 
-// The reasons for [RolloutPromoted].
+// These codes explain why a rollout ended as [RolloutPromoted].
 const (
-	VerdictPassed RolloutReasonCode = "passed" // the last comparison found no fault
-	VerdictManual RolloutReasonCode = "manual" // the history says by whom
+	VerdictPassed RolloutReasonCode = "passed" // the final comparison found no regression
+	VerdictManual RolloutReasonCode = "manual" // an operator promoted the canary; the history records who
 )
 
-// The reasons for [RolloutSkipped].
+// These codes explain why a rollout ended as [RolloutSkipped].
 const (
-	VerdictAlreadyRunning    RolloutReasonCode = "already_running"    // when automatic rollouts were enabled
-	VerdictNoBaseline        RolloutReasonCode = "no_baseline"        // no baseline instance was registered
-	VerdictBaselineUnhealthy RolloutReasonCode = "baseline_unhealthy" // for [RolloutGracePeriod]
-	VerdictBaselineFailing   RolloutReasonCode = "baseline_failing"   // most calls, for [RolloutGracePeriod]
-	VerdictNoTraffic         RolloutReasonCode = "no_traffic"         // one side had no calls to compare
+	// VerdictAlreadyRunning means that the version was already running when automatic rollouts were
+	// enabled.
+	VerdictAlreadyRunning RolloutReasonCode = "already_running"
+
+	// VerdictNoBaseline means that no baseline instance was registered.
+	VerdictNoBaseline RolloutReasonCode = "no_baseline"
+
+	// VerdictBaselineUnhealthy means that the baseline was unhealthy for [RolloutGracePeriod].
+	VerdictBaselineUnhealthy RolloutReasonCode = "baseline_unhealthy"
+
+	// VerdictBaselineFailing means that most calls to the baseline failed for [RolloutGracePeriod].
+	VerdictBaselineFailing RolloutReasonCode = "baseline_failing"
+
+	// VerdictNoTraffic means that the canary or the baseline received no traffic to compare.
+	VerdictNoTraffic RolloutReasonCode = "no_traffic"
 )
 
-// The reasons for [RolloutRolledBack].
+// These codes explain why a rollout ended as [RolloutRolledBack].
 const (
-	VerdictFailures     RolloutReasonCode = "failures"      // Failed and Stalled of both sides
-	VerdictClientErrors RolloutReasonCode = "client_errors" // those, and ClientErrors
-	VerdictMostFailed   RolloutReasonCode = "most_failed"   // Failed of the canary, whatever the baseline did
-	VerdictSlowMedian   RolloutReasonCode = "slow_median"   // Median of both sides
-	VerdictSlowP90      RolloutReasonCode = "slow_p90"      // P90 of both sides
-	VerdictCrashes      RolloutReasonCode = "crashes"       // Crashes of both sides
-	VerdictUnhealthy    RolloutReasonCode = "unhealthy"     // no healthy canary for [RolloutGracePeriod]
-	VerdictAborted      RolloutReasonCode = "aborted"       // the history says by whom
+	// VerdictFailures means that the canary had a higher rate of failed and stalled calls than the
+	// baseline.
+	VerdictFailures RolloutReasonCode = "failures"
+
+	// VerdictClientErrors means that the canary had a higher combined rate of client errors, failed
+	// calls and stalled calls than the baseline.
+	VerdictClientErrors RolloutReasonCode = "client_errors"
+
+	// VerdictMostFailed means that most calls to the canary failed, regardless of how the baseline
+	// performed.
+	VerdictMostFailed RolloutReasonCode = "most_failed"
+
+	// VerdictSlowMedian means that the canary's median latency was too high compared with the
+	// baseline's.
+	VerdictSlowMedian RolloutReasonCode = "slow_median"
+
+	// VerdictSlowP90 means that the canary's p90 latency was too high compared with the baseline's.
+	VerdictSlowP90 RolloutReasonCode = "slow_p90"
+
+	// VerdictCrashes means that the canary crashed too often compared with the baseline.
+	VerdictCrashes RolloutReasonCode = "crashes"
+
+	// VerdictUnhealthy means that the canary had no healthy instances for [RolloutGracePeriod].
+	VerdictUnhealthy RolloutReasonCode = "unhealthy"
+
+	// VerdictAborted means that an operator aborted the rollout. The history records who did so.
+	VerdictAborted RolloutReasonCode = "aborted"
 )
 
-// VerdictSuperseded means that another new version has started. The canary is then rolled back. But it
-// is skipped if its share is not capped, and it has more healthy instances than the baseline has registered.
+// VerdictSuperseded means that another new version started while the rollout was in progress. The
+// canary is normally rolled back. The rollout is skipped instead if the canary's share is no longer
+// capped and its healthy instances outnumber the baseline's registered instances.
 const VerdictSuperseded RolloutReasonCode = "superseded"
 
-// RolloutReasonCodes returns all codes, in a new list.
+// RolloutReasonCodes returns a new slice containing all reason codes.
 func RolloutReasonCodes() []RolloutReasonCode {
 	return []RolloutReasonCode{
 		VerdictPassed, VerdictManual,

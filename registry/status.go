@@ -8,15 +8,15 @@ import (
 	"unicode/utf8"
 )
 
-// Status is the health of an instance or of a check. It is empty if nothing was reported.
+// Status is the health of an instance or a check. It is empty if no status has been reported.
 type Status string
 
-// The statuses.
+// These are the possible health statuses.
 const (
 	Healthy   Status = "healthy"
 	Unhealthy Status = "unhealthy"
 	Unknown   Status = "unknown"
-	Warning   Status = "warning" // only for checks; the instance stays healthy
+	Warning   Status = "warning" // applies only to checks; the instance remains healthy
 )
 
 // updateStatus sets Status to the worst of what is known about the instance.
@@ -38,11 +38,11 @@ func (i *Instance) updateStatus() {
 	}
 }
 
-// Discoverable reports whether a plain discovery returns the instance: it is healthy and not in
-// maintenance.
+// Discoverable reports whether the instance is healthy and not in maintenance. By default,
+// discovery returns only such instances.
 func (i *Instance) Discoverable() bool { return i.Status == Healthy && !i.Maintenance.Enabled }
 
-// OnlyExpired reports whether the expired lease is the only reason why the instance is not
+// OnlyExpired reports whether the instance's lease has expired and the instance would otherwise be
 // discoverable.
 func (i *Instance) OnlyExpired() bool {
 	revived := *i
@@ -51,14 +51,14 @@ func (i *Instance) OnlyExpired() bool {
 	return i.Expired && revived.Discoverable()
 }
 
-// Preserved reports whether self-preservation keeps the instance in discovery; see
+// Preserved reports whether self-preservation is keeping the instance in discovery; see
 // [Check.Preserved].
 func (i *Instance) Preserved() bool {
 	return i.Discoverable() && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Preserved })
 }
 
-// Problem explains why an instance is not discoverable, in one line.
-// It returns "" if the instance is discoverable.
+// Problem returns a one-line explanation of why the instance is not discoverable, or "" if it is
+// discoverable.
 func (i *Instance) Problem() string {
 	withOutput := func(problem, output string) string {
 		if output == "" {
@@ -72,35 +72,35 @@ func (i *Instance) Problem() string {
 	case i.Maintenance.Enabled:
 		return withOutput("in maintenance", i.Maintenance.Reason)
 	case i.Expired:
-		return "its lease has expired"
+		return "lease expired"
 	case i.FailingHostCheck != "":
-		return fmt.Sprintf("check %q of its host does not pass", i.FailingHostCheck)
+		return fmt.Sprintf("host check %q is not passing", i.FailingHostCheck)
 	case i.Reported.Status == Unhealthy:
 		return withOutput("reported unhealthy", i.Reported.Output)
 	}
 	for _, c := range i.Checks {
 		if c.Status == Unhealthy {
-			return withOutput(fmt.Sprintf("check %q fails", c.Name), c.Explanation())
+			return withOutput(fmt.Sprintf("check %q is failing", c.Name), c.Explanation())
 		}
 	}
 	return string(cmp.Or(i.Status, Unknown))
 }
 
-// Report is a statement about the health of an instance or of one of its checks.
+// Report describes the health of an instance or of one of its checks.
 type Report struct {
 	Status Status `json:"status,omitempty" bexpr:"status"`
 	Output string `json:"output,omitempty" bexpr:"output"`
 }
 
-// Normalize shortens the output to [MaxOutputBytes] and makes it valid UTF-8, so that no output
-// makes a report invalid.
+// Normalize returns a copy of r with Output converted to valid UTF-8 and truncated to
+// [MaxOutputBytes]. A normalized report never fails validation because of its output.
 func (r Report) Normalize() Report {
 	r.Output = truncate(strings.ToValidUTF8(r.Output, string(utf8.RuneError)), MaxOutputBytes)
 	return r
 }
 
-// Validate checks a normalized report about the named check, or about the instance itself if check
-// is empty. The error is an [InvalidError].
+// Validate returns an [InvalidError] if the normalized report is not valid for the named check or,
+// if check is empty, for the instance itself.
 func (r Report) Validate(check string) error {
 	statuses := []Status{Healthy, Unhealthy, Unknown}
 	if check != "" {

@@ -7,10 +7,11 @@ import (
 	"time"
 )
 
-// Duration is a [time.Duration] that is a string such as "15s" or "1m30s" in JSON.
+// Duration is a [time.Duration] that is encoded in JSON as a string, such as "15s" or "1m30s".
 type Duration time.Duration
 
-// String formats d like [time.Duration], but without trailing zeros: "10m" instead of "10m0s".
+// String formats d like [time.Duration.String], but omits trailing zero units: it returns "10m"
+// rather than "10m0s".
 func (d Duration) String() string {
 	s := time.Duration(d).String()
 	if strings.HasSuffix(s, "m0s") {
@@ -22,11 +23,11 @@ func (d Duration) String() string {
 	return s
 }
 
-// MarshalJSON returns the string in quotes.
+// MarshalJSON encodes d as a JSON string in the format of [Duration.String].
 func (d Duration) MarshalJSON() ([]byte, error) { return json.Marshal(d.String()) }
 
-// UnmarshalJSON accepts strings that [time.ParseDuration] accepts.
-// It rejects numbers other than 0, because they have no unit.
+// UnmarshalJSON decodes a JSON string in any format accepted by [time.ParseDuration]. Numbers other
+// than 0 are rejected because they have no unit.
 func (d *Duration) UnmarshalJSON(b []byte) error {
 	if string(b) == "null" {
 		return nil // like the standard types
@@ -37,22 +38,22 @@ func (d *Duration) UnmarshalJSON(b []byte) error {
 	}
 	var s string
 	if err := json.Unmarshal(b, &s); err != nil {
-		return fmt.Errorf(`a duration must be a string with a unit such as "15s", not %s`, b)
+		return fmt.Errorf(`invalid duration %s: must be a string with a unit, such as "15s"`, b)
 	}
 	parsed, err := time.ParseDuration(s)
 	if err != nil {
-		return fmt.Errorf(`a duration must look like "15s" or "1m30s", not %q`, s)
+		return fmt.Errorf(`invalid duration %q: must be a number with a unit, such as "15s" or "1m30s"`, s)
 	}
 	*d = Duration(parsed)
 	return nil
 }
 
-// Time is a point in time in milliseconds since 1970, which needs a third of the memory of a
-// [time.Time]. Zero means that it is not set. In JSON it is a string in the format of RFC 3339. In
-// a cluster, all times are by the clock of the leader.
+// Time is a timestamp in milliseconds since the Unix epoch. It takes a third of the memory of a
+// [time.Time]. The zero value means that the time is unset. In JSON, a Time is encoded as an RFC
+// 3339 string. In a cluster, all timestamps come from the leader's clock.
 type Time int64
 
-// TimeOf converts a [time.Time]. The zero time becomes 0.
+// TimeOf converts a [time.Time] to a [Time]. The zero time converts to 0.
 func TimeOf(t time.Time) Time {
 	if t.IsZero() {
 		return 0
@@ -60,7 +61,7 @@ func TimeOf(t time.Time) Time {
 	return Time(t.UnixMilli())
 }
 
-// Time returns the time in UTC, or the zero time if t is 0.
+// Time returns t as a [time.Time] in UTC, or the zero time if t is 0.
 func (t Time) Time() time.Time {
 	if t == 0 {
 		return time.Time{}
@@ -68,7 +69,7 @@ func (t Time) Time() time.Time {
 	return time.UnixMilli(int64(t)).UTC()
 }
 
-// String returns the time in the format of RFC 3339.
+// String returns t in RFC 3339 format.
 func (t Time) String() string { return t.Time().Format(time.RFC3339Nano) }
 
 // MarshalText returns the same text as [Time.String].
@@ -76,11 +77,11 @@ func (t Time) MarshalText() ([]byte, error) {
 	return t.Time().AppendFormat(make([]byte, 0, 32), time.RFC3339Nano), nil
 }
 
-// UnmarshalJSON accepts a string in the format of RFC 3339, and null.
+// UnmarshalJSON decodes an RFC 3339 string. A JSON null leaves t unchanged.
 func (t *Time) UnmarshalJSON(b []byte) error {
 	parsed := t.Time()
 	if err := parsed.UnmarshalJSON(b); err != nil {
-		return fmt.Errorf(`a time must look like "2026-09-21T02:50:00Z", not %s`, b)
+		return fmt.Errorf(`invalid time %s: must be an RFC 3339 timestamp such as "2026-09-21T02:50:00Z"`, b)
 	}
 	*t = TimeOf(parsed)
 	return nil

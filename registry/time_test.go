@@ -33,10 +33,11 @@ func TestDurationInJSON(t *testing.T) {
 		}
 	}
 	for text, message := range map[string]string{
-		`15`: `a string with a unit such as "15s", not 15`, `1.5`: "a string with a unit",
+		`15`: `invalid duration 15: must be a string with a unit, such as "15s"`, `1.5`: "a string with a unit",
 		`true`: "a string with a unit",
-		`{}`:   "a string with a unit", `""`: `must look like "15s" or "1m30s", not ""`, `"15"`: `not "15"`,
-		`"1d"`: `not "1d"`, `"15 s"`: `not "15 s"`, `"9999999999h"`: `not "9999999999h"`,
+		`{}`:   "a string with a unit", `""`: `invalid duration "": must be a number with a unit`,
+		`"15"`: `duration "15"`, `"1d"`: `duration "1d"`, `"15 s"`: `duration "15 s"`,
+		`"9999999999h"`: `duration "9999999999h"`,
 	} {
 		d := registry.Duration(time.Second)
 		err := json.Unmarshal([]byte(text), &d)

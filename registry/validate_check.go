@@ -105,7 +105,7 @@ func (c *Check) validateTLSFields(prefix string) error {
 	case c.TLS && !canUseTLS:
 		return c.hasNoEffect(prefix + "tls")
 	case c.TLSSkipVerify && !c.TLS:
-		return invalid(prefix+"tls_skip_verify", "has no effect without tls")
+		return invalid(prefix+"tls_skip_verify", "has no effect unless tls is enabled")
 	}
 	return nil
 }
@@ -166,7 +166,7 @@ func (c *Check) validateProbe(prefix string) error {
 
 func (c *Check) validateTimeout(field string) error {
 	if longest := min(c.Interval, Duration(MaxCheckTimeout)); c.Timeout <= 0 || c.Timeout > longest {
-		return invalid(field, "must be more than 0 and at most %v, not %v; it can't exceed the interval or %v",
+		return invalid(field, "must be positive and at most %v, not %v; the timeout cannot exceed the interval or %v",
 			longest, c.Timeout, Duration(MaxCheckTimeout))
 	}
 	return nil
@@ -217,13 +217,14 @@ func validateHeaders(field string, headers map[string]string) error {
 
 		isToken := name != "" && !strings.ContainsFunc(name, notTokenRune)
 		if !isToken || len(name) > maxHeaderNameBytes {
-			return invalid(field, "%q is not a header name of at most %d bytes", name, maxHeaderNameBytes)
+			return invalid(field, "invalid header name %q: must be an HTTP token of at most %d bytes",
+				name, maxHeaderNameBytes)
 		}
 		if reason := forbiddenHeader(name); reason != "" {
-			return invalid(field, "%q is not allowed: %s", name, reason)
+			return invalid(field, "header %q is not allowed: %s", name, reason)
 		}
 		if canonical == "Host" && strings.ContainsFunc(headers[name], notHostRune) {
-			return invalid(field, `Host must be a name or an address with an optional port, `+
+			return invalid(field, `the Host header must be a host name or IP address with an optional port, `+
 				`such as "shop.example", not %.300q`, headers[name])
 		}
 		if err := validateText(fmt.Sprintf("%s[%q]", field, name), headers[name], 0, maxHeaderValueBytes); err != nil {
@@ -244,10 +245,11 @@ func notHostRune(r rune) bool { return !isAlphanumeric(r) && !strings.ContainsRu
 func forbiddenHeader(name string) string {
 	switch textproto.CanonicalMIMEHeaderKey(name) {
 	case "Authorization", "Proxy-Authorization", "Cookie":
-		return "every client that can read the registry could see the secret; serve the path without authentication"
+		return "the secret would be visible to any client that can read the registry; " +
+			"serve the health endpoint without authentication"
 	case "Connection", "Content-Length", "Expect", "Http2-Settings", "Keep-Alive", "Proxy-Authenticate",
 		"Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade":
-		return "the registry controls the connection"
+		return "connection-level headers are managed by the registry"
 	default:
 		return ""
 	}

@@ -11,14 +11,14 @@ import (
 	"unicode/utf8"
 )
 
-// Limits of names, strings and checks. Other fields have limits too, which an [InvalidError] names
-// when they are exceeded.
+// These constants limit names, strings and checks. Other fields have limits as well; when one is
+// exceeded, the [InvalidError] states the limit.
 const (
-	MaxNameBytes          = 128   // of a service, and of an instance ID
-	MaxOutputBytes        = 4_096 // of a report; [Report.Normalize] removes the rest
-	MaxReasonBytes        = 1_024 // of a maintenance
-	MaxChecks             = 16    // health checks of an instance
-	MaxConsulCheckIDBytes = 512   // of the name of a check from Consul's API
+	MaxNameBytes          = 128   // maximum length of a service name or instance ID
+	MaxOutputBytes        = 4_096 // maximum length of a report's output; see [Report.Normalize]
+	MaxReasonBytes        = 1_024 // maximum length of a maintenance reason
+	MaxChecks             = 16    // maximum number of health checks per instance
+	MaxConsulCheckIDBytes = 512   // maximum length of a check ID in Consul's API
 	MaxCheckTimeout       = 30 * time.Second
 )
 
@@ -69,11 +69,12 @@ const (
 	maxLabelBytes    = 63
 )
 
-// Validate checks what a client may register. The instance must have gone through
-// [Instance.Normalize]. The error is an [InvalidError] for the first invalid field.
+// Validate checks whether the instance is valid for registration and returns an [InvalidError] for
+// the first invalid field. The instance must already be normalized with [Instance.Normalize].
 func (i *Instance) Validate() error {
 	if FoldName(i.Spelling()) != i.Service {
-		return invalid("service", "is not normalized: %.130q must be %.130q in lower case", i.Service, i.Spelling())
+		return invalid("service", "is not normalized: %.130q must be the lowercase form of %.130q",
+			i.Service, i.Spelling())
 	}
 	if err := validateName("service", i.Service); err != nil {
 		return err
@@ -142,7 +143,7 @@ func (i *Instance) validateTags() error {
 		total += len(tag)
 	}
 	if total > maxTotalTagBytes {
-		return invalid("tags", "have %d bytes together; at most %d are allowed", total, maxTotalTagBytes)
+		return invalid("tags", "total size is %d bytes; at most %d are allowed", total, maxTotalTagBytes)
 	}
 	return nil
 }
@@ -174,39 +175,40 @@ func (i *Instance) validateChecks() error {
 			return err
 		}
 		if first := i.checkIndex(name); first != n {
-			return invalid(field+"name", "must be unique within the instance, but checks[%d] has the name %q too; "+
-				"the default is the type of the check", first, name)
+			return invalid(field+"name", "must be unique within the instance, but checks[%d] is also named %q; "+
+				"the name defaults to the check type", first, name)
 		}
 	}
 	return nil
 }
 
-// ValidateAddress returns an [InvalidError] unless an instance can have the address.
+// ValidateAddress returns an [InvalidError] if address is not a valid IP address or host name for
+// an instance.
 func ValidateAddress(address string) error { return validateAddress("address", address) }
 
 // validateAddress accepts an IP address of a single machine, or a host name; see RFC 1123, section
 // 2.1.
 func validateAddress(field, s string) error {
 	if s == "" {
-		return invalid(field, "must be the IP address or host name at which clients reach the instance")
+		return invalid(field, "must be set to the IP address or host name that clients use to reach the instance")
 	}
 	if ip, err := netip.ParseAddr(s); err == nil {
 		if ip.Zone() != "" {
-			return invalid(field, "must not have a zone, which is valid on one machine only: %q", s)
+			return invalid(field, "must not include an IPv6 zone, which is only meaningful on one machine: %q", s)
 		}
 		ip = ip.Unmap()
 		if ip.IsUnspecified() || ip.IsMulticast() {
-			return invalid(field, "%s is not the address of a single machine; clients must be able to reach it", s)
+			return invalid(field, "must be a unicast address that clients can reach, not %s", s)
 		}
 		return nil
 	}
 
 	labels := strings.Split(s, ".")
 	if len(s) > maxHostNameBytes || slices.ContainsFunc(labels, invalidLabel) {
-		return invalid(field, "is neither an IP address (without brackets and port) nor a host name: %.260q", s)
+		return invalid(field, "must be a host name or an IP address without brackets or a port, not %.260q", s)
 	}
 	if strings.Trim(labels[len(labels)-1], "0123456789") == "" { // The last label of a host name is never a number.
-		return invalid(field, "is not a valid IP address: %q", s)
+		return invalid(field, "%q is not a valid IP address", s)
 	}
 	return nil
 }
@@ -261,7 +263,7 @@ func validateLength(field, s string, maxBytes int) error {
 
 func validateRange[T int | Duration](field string, v, lowest, highest T) error {
 	if v < lowest || v > highest {
-		return invalid(field, "must be %v to %v, not %v", lowest, highest, v)
+		return invalid(field, "must be between %v and %v, not %v", lowest, highest, v)
 	}
 	return nil
 }

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// Limits of a policy.
+// These constants limit the size of a policy.
 const (
-	MaxPolicyBytes   = 8 << 10 // as JSON, without the access rules
+	MaxPolicyBytes   = 8 << 10 // maximum size of the JSON encoding, excluding access rules
 	maxSplitVersions = 8
 	MaxRoutes        = 32
 
@@ -24,14 +24,14 @@ const (
 // Validate returns an [InvalidError] for the first invalid field of a normalized policy.
 func (p *Policy) Validate() error {
 	if p.Service == HostService || p.Service != FoldName(p.Service) {
-		return invalid("service", "must be in lower case, and not %q", HostService)
+		return invalid("service", "must be lowercase and must not be the reserved name %q", HostService)
 	}
 
 	if err := validateName("service", p.Service); err != nil {
 		return err
 	}
 	if len(p.Split) > maxSplitVersions {
-		return invalid("split", "must have at most %d versions, not %d", maxSplitVersions, len(p.Split))
+		return invalid("split", "must list at most %d versions, not %d", maxSplitVersions, len(p.Split))
 	}
 	if err := p.Split.validate(); err != nil {
 		return err
@@ -73,11 +73,11 @@ func (s Split) validate() error {
 			return err
 		}
 		if share := s[version]; !validShare(share) {
-			return invalid(field, "must be 0 to 100 percent in steps of 0.01, not %g", share)
+			return invalid(field, "must be a percentage between 0 and 100 in increments of 0.01, not %g", share)
 		}
 	}
 	if rest := s.Rest(); rest < 0 {
-		return invalid("split", "the shares must add up to at most 100 percent, not %.5g", 100-rest)
+		return invalid("split", "shares must add up to at most 100 percent, not %.5g", 100-rest)
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func validShare(share float64) bool {
 
 func (s Sticky) validate() error {
 	if s.Header != "" && s.Cookie != "" {
-		return invalid("sticky", "must have either header or cookie, not both")
+		return invalid("sticky", "header and cookie are mutually exclusive")
 	}
 	if err := validateHTTPName("sticky.header", s.Header); err != nil {
 		return err
@@ -103,10 +103,10 @@ func (s Sticky) validate() error {
 // validateHTTPName accepts the name of a header or a cookie, and an empty string.
 func validateHTTPName(field, name string) error {
 	if strings.ContainsFunc(name, notTokenRune) {
-		return invalid(field, "%.128q is not a valid name in HTTP", name)
+		return invalid(field, "%.128q is not a valid HTTP header or cookie name", name)
 	}
 	if strings.EqualFold(name, "Host") && field != "sticky.cookie" {
-		return invalid(field, "must not be Host, which names the service")
+		return invalid(field, "cannot be the Host header, which identifies the service")
 	}
 	return validateLength(field, name, maxHeaderNameBytes)
 }
@@ -125,10 +125,11 @@ func (p *Policy) validateRoutes() error {
 		}
 		if !strings.HasPrefix(r.Prefix, "/") || strings.ContainsAny(r.Prefix, "*?%") {
 			return invalid(parent+"prefix",
-				`must be the start of a path such as "/prices/", without *, ? and %%, not %q`, r.Prefix)
+				`invalid path prefix %q: must start with a slash, as in "/prices/", and must not contain *, ? or %%`,
+				r.Prefix)
 		}
 		if slices.ContainsFunc(p.Routes[:n], func(other Route) bool { return other.Prefix == r.Prefix }) {
-			return invalid(parent+"prefix", "%q is the prefix of an earlier route too", r.Prefix)
+			return invalid(parent+"prefix", "%q is already used by an earlier route", r.Prefix)
 		}
 	}
 	return nil
@@ -147,7 +148,7 @@ func (r Route) validateSettings(parent string) error {
 	}
 	switch {
 	case timeout != 0 && r.TryTimeout > timeout:
-		return invalid(parent+"try_timeout", "must be at most the timeout of %s, not %s", timeout, r.TryTimeout)
+		return invalid(parent+"try_timeout", "%s exceeds the overall timeout of %s", r.TryTimeout, timeout)
 	case r.Retries != nil:
 		return validateRange(parent+"retries", *r.Retries, 0, maxRetries)
 	}

@@ -12,7 +12,8 @@ const (
 	maxRolloutDuration = Duration(24 * time.Hour)
 )
 
-// ValidateVersion returns an [InvalidError] unless a version can have a rollout.
+// ValidateVersion returns an [InvalidError] if version cannot be used in a rollout because it is
+// empty, too long or not printable.
 func ValidateVersion(version string) error {
 	return validateText("version", version, 1, maxVersionBytes)
 }
@@ -24,10 +25,11 @@ func (p *Policy) validateAutoRollout() error {
 	return validateRange("auto_rollout", *p.AutoRollout, minRolloutDuration, maxRolloutDuration)
 }
 
-// Validate returns an [InvalidError] unless the code is known, and the other version is valid.
+// Validate returns an [InvalidError] if Code is unknown or SupersededBy is not a valid version. An
+// empty SupersededBy is allowed.
 func (r RolloutReason) Validate() error {
 	if !slices.Contains(RolloutReasonCodes(), r.Code) {
-		return invalid("reason", "%.32q is unknown", r.Code)
+		return invalid("reason", "unknown reason code %.32q", r.Code)
 	}
 	return validateText("superseded_by", r.SupersededBy, 0, maxVersionBytes)
 }

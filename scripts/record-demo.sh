@@ -50,7 +50,7 @@ sleep 4 # A viewer reads the first screen.
 terminal send-keys b
 await 'was rolled back'
 await 'Stopped the instances'
-await ' 0% fail now'
+await ' 0% failing'
 sleep 2
 quit
 

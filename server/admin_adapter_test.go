@@ -41,12 +41,12 @@ func TestAllNodesKnowWhyTheLeaderHasChanged(t *testing.T) {
 			followers[1].conf.ID); err != nil {
 			t.Fatal(err)
 		}
-		awaitEvent(t, first, "leader_elected "+followers[1].conf.ID+" transferred an operator has requested it")
+		awaitEvent(t, first, "leader_elected "+followers[1].conf.ID+" transferred requested by an operator")
 		followers[1].stop()
 		awaitEvent(t, first, "node_stopped "+followers[1].conf.ID)
 		leader, _ := leaderOf(t, []*testNode{first, followers[0]})
-		awaitEvent(t, first, "leader_elected "+leader.conf.ID+" transferred the node is stopping")
-		awaitEvent(t, followers[0], "leader_elected "+leader.conf.ID+" transferred the node is stopping")
+		awaitEvent(t, first, "leader_elected "+leader.conf.ID+" transferred node is shutting down")
+		awaitEvent(t, followers[0], "leader_elected "+leader.conf.ID+" transferred node is shutting down")
 	})
 }
 
@@ -86,7 +86,7 @@ func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
 		awaitEvent(t, leader, "node_started "+name)
 		followers[0].stop()
 		testutil.Eventually(t, testTimeout, func() error {
-			if log := leader.log.String() + followers[1].log.String(); !strings.Contains(log, "a node has stopped") {
+			if log := leader.log.String() + followers[1].log.String(); !strings.Contains(log, "node shut down") {
 				return fmt.Errorf("the stop is not in the log:\n%s", log)
 			}
 			return nil

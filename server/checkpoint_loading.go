@@ -25,9 +25,8 @@ func openDataDir(c Config) (*datadir.Dir, error) {
 		return nil, errors.Join(err, dir.Close())
 	}
 	if exposed {
-		c.Logger.Warn(
-			"other users have access to the data directory and could change the state; remove it with chmod 700",
-			"path", c.DataDir, "mode", mode)
+		c.Logger.Warn("data directory is accessible to other users",
+			"path", c.DataDir, "mode", mode, "hint", "restrict access with chmod 700")
 	}
 	return dir, nil
 }
@@ -45,7 +44,7 @@ func openCheckpoint(c Config, stalls *diskstall.Monitor) (*checkpoint.File, stor
 	if moveErr != nil {
 		return nil, store.State{}, errors.Join(err, moveErr)
 	}
-	c.Logger.Warn("the checkpoint is corrupted and was set aside", "error", err, "now_at", moved)
+	c.Logger.Warn("quarantined corrupted checkpoint", "error", err, "moved_to", moved)
 	return loadCheckpoint(path, stalls)
 }
 
@@ -70,10 +69,10 @@ func (s *Server) checkClusterID(checkpoint string) error {
 	switch {
 	case own == "": // The node has not joined a cluster yet.
 	case checkpoint != "" && checkpoint != own:
-		return fmt.Errorf("the state in %s belongs to cluster %s, and this node to cluster %s: "+
-			"give each node its own data directory with --data-dir", s.config.DataDir, checkpoint, own)
+		return fmt.Errorf("the state in %s belongs to cluster %s, but this node is a member of cluster %s: "+
+			"give each node its own %s", s.config.DataDir, checkpoint, own, s.config.nameOf("DataDir"))
 	case s.checkpoint.Created():
-		s.config.Logger.Warn("the checkpoint is missing; the state is rebuilt from Raft's snapshot and log")
+		s.config.Logger.Warn("checkpoint is missing; rebuilding state from the Raft snapshot and log")
 	}
 	return nil
 }

@@ -116,6 +116,10 @@ type Config struct {
 	// TracerProvider records the spans of requests. Nil means none.
 	TracerProvider trace.TracerProvider
 
+	// FieldNames maps the name of a field, such as "DataDir", to the name that errors and warnings
+	// use for it. A command sets it to its flags. Other fields go by their own names.
+	FieldNames map[string]string
+
 	Logger *slog.Logger // nil means no logs
 }
 

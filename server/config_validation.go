@@ -1,7 +1,7 @@
 package server
 
 import (
-	"errors"
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -12,95 +12,107 @@ import (
 	"github.com/musterhq/muster/cluster/membership"
 )
 
-// The largest values of --dns-ttl and --raft-multiplier.
-// The messages of [Config.Validate] repeat them.
+// The upper limits of [Config.DNSTTL] and [Config.RaftMultiplier].
 const (
 	maxDNSTTL         = 24 * time.Hour
 	maxRaftMultiplier = 20
 )
 
-// Validate returns an error if the configuration is invalid.
-// The error names the flag of the command line.
+// Validate returns an error if the configuration is invalid. The error names the fields to correct;
+// see [Config.FieldNames].
 func (c Config) Validate() error {
 	if c.ID == "" {
-		return errors.New("--node-id is missing")
+		return fmt.Errorf("%s is required", c.nameOf("ID"))
 	}
 	if !validID.MatchString(c.ID) {
-		return fmt.Errorf("--node-id %q is not 1 to 63 letters, digits, dots, dashes or underscores", c.ID)
+		return c.invalid("ID", c.ID, "must be 1 to 63 letters, digits, dots, dashes or underscores")
 	}
 	if c.DataDir == "" {
-		return errors.New("--data-dir is missing: set the directory for the log and the state")
+		return fmt.Errorf("%s is required: choose a directory for the Raft log and the state", c.nameOf("DataDir"))
 	}
 
-	bound := []struct{ flag, address, advertised string }{
-		{flag: "http", address: c.HTTPAddr, advertised: c.AdvertiseHTTP},
-		{flag: "peer", address: c.PeerAddr, advertised: c.AdvertisePeer},
-		{flag: "gossip", address: c.GossipAddr, advertised: c.AdvertiseGossip},
-	}
-	for _, b := range bound {
-		if err := validateAddress("--"+b.flag+"-addr", b.address); err != nil {
+	for _, a := range c.addresses() {
+		if err := c.validateNodeAddress(a); err != nil {
 			return err
-		}
-		if b.advertised == "" && allInterfaces(b.address) {
-			return fmt.Errorf("--%s-addr %s listens on all interfaces: "+
-				"set the address for other nodes with --advertise-%s", b.flag, b.address, b.flag)
-		}
-		if b.advertised == "" {
-			continue
-		}
-		if err := validateAddress("--advertise-"+b.flag, b.advertised); err != nil {
-			return err
-		}
-		if allInterfaces(b.advertised) {
-			return fmt.Errorf("--advertise-%s %s is not an address that other nodes can connect to",
-				b.flag, b.advertised)
 		}
 	}
 
 	if c.DNSAddr != "" {
-		if err := validateAddress("--dns-addr", c.DNSAddr); err != nil {
+		if err := c.validateAddress("DNSAddr", c.DNSAddr); err != nil {
 			return err
 		}
 	}
 	ttlInRange := c.DNSTTL >= 0 && c.DNSTTL <= maxDNSTTL
 	if !ttlInRange || c.DNSTTL%time.Second != 0 {
-		return fmt.Errorf("--dns-ttl must be whole seconds from 0s to 24h, not %s", c.DNSTTL)
+		return c.invalid("DNSTTL", c.DNSTTL, "must be a whole number of seconds between 0s and 24h")
 	}
 
 	for _, address := range c.Join {
-		if err := validateAddress("--join", address); err != nil {
+		if err := c.validateAddress("Join", address); err != nil {
 			return err
 		}
 	}
 	if c.BootstrapExpect < 0 || c.BootstrapExpect > membership.MaxInitialVoters {
-		return fmt.Errorf("--bootstrap-expect must be 1 to %d voters, not %d",
-			membership.MaxInitialVoters, c.BootstrapExpect)
+		rule := fmt.Sprintf("must be between 1 and %d", membership.MaxInitialVoters)
+		return c.invalid("BootstrapExpect", c.BootstrapExpect, rule)
 	}
 	if c.NonVoter && c.BootstrapExpect > 0 {
-		return errors.New("--nonvoter and --bootstrap-expect exclude each other: a read replica can't form a cluster")
+		return fmt.Errorf("%s and %s are mutually exclusive: a read replica cannot bootstrap a cluster",
+			c.nameOf("NonVoter"), c.nameOf("BootstrapExpect"))
 	}
 	if c.NonVoter && len(c.Join) == 0 {
-		return errors.New("--nonvoter needs --join: a read replica must join a cluster")
+		return fmt.Errorf("%s requires %s: a read replica must join an existing cluster",
+			c.nameOf("NonVoter"), c.nameOf("Join"))
 	}
 
 	if c.DeadAfter != 0 && c.DeadAfter < time.Second {
-		return fmt.Errorf("--dead-after must be at least 1s, not %s", c.DeadAfter)
+		return c.invalid("DeadAfter", c.DeadAfter, "must be at least 1s")
 	}
 	if c.RaftMultiplier < 0 || c.RaftMultiplier > maxRaftMultiplier {
-		return fmt.Errorf("--raft-multiplier must be 1 to 20, not %d", c.RaftMultiplier)
+		return c.invalid("RaftMultiplier", c.RaftMultiplier, fmt.Sprintf("must be between 1 and %d", maxRaftMultiplier))
 	}
 	return c.validateAccess()
 }
 
+// nameOf returns the name by which messages refer to a field of the configuration.
+func (c Config) nameOf(field string) string {
+	return cmp.Or(c.FieldNames[field], field)
+}
+
+// invalid returns the error for a value that breaks a rule.
+func (c Config) invalid(field string, value any, rule string) error {
+	return fmt.Errorf("invalid %s %q: %s", c.nameOf(field), fmt.Sprint(value), rule)
+}
+
 var validID = regexp.MustCompile(`^[A-Za-z0-9._-]{1,63}$`)
 
-func validateAddress(flag, address string) error {
+func (c Config) validateNodeAddress(a nodeAddress) error {
+	if err := c.validateAddress(a.boundField, a.bound); err != nil {
+		return err
+	}
+	if a.advertised == "" {
+		if allInterfaces(a.bound) {
+			return fmt.Errorf("%s %s listens on all interfaces: set %s to the address that other nodes should use",
+				c.nameOf(a.boundField), a.bound, c.nameOf(a.advertisedField))
+		}
+		return nil
+	}
+	if err := c.validateAddress(a.advertisedField, a.advertised); err != nil {
+		return err
+	}
+	if allInterfaces(a.advertised) {
+		return c.invalid(a.advertisedField, a.advertised, "must be an address that other nodes can connect to")
+	}
+	return nil
+}
+
+func (c Config) validateAddress(field, address string) error {
 	_, port, err := net.SplitHostPort(address)
 	if err != nil {
-		return fmt.Errorf("%s %q does not have the form host:port", flag, address)
+		return c.invalid(field, address, "must have the form host:port")
 	}
 	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
-		return fmt.Errorf("%s %q has no port between 0 and 65535", flag, address)
+		return c.invalid(field, address, "port must be between 0 and 65535")
 	}
 	return nil
 }

@@ -174,12 +174,12 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 	original, state := newUsedNode(t, 2, trailingLogs+10)
 	other, _ := newUsedNode(t, 1, 0)
 	const (
-		checkpointMissing   = "the checkpoint is missing"
-		checkpointCorrupted = "the checkpoint is corrupted"
-		snapshotCorrupted   = "snapshot is corrupted"
-		joinAgain           = "let it join again"
+		checkpointMissing   = "checkpoint is missing"
+		checkpointCorrupted = "corrupted checkpoint"
+		snapshotCorrupted   = "corrupted Raft snapshot"
+		joinAgain           = "let it rejoin"
 	)
-	noSnapshot := []string{"the snapshot before the first entry of the Raft log is missing", joinAgain}
+	noSnapshot := []string{"missing snapshot for the entries preceding the Raft log", joinAgain}
 	noLog := []string{"raft.db is missing or empty", joinAgain}
 
 	for _, c := range []struct {
@@ -190,7 +190,7 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 		quarantine string
 	}{
 		{name: "no corruption", corrupt: func(*testing.T, *testNode) {}},
-		{name: "unfinished files", log: "unfinished snapshot", corrupt: func(t *testing.T, n *testNode) {
+		{name: "unfinished files", log: "incomplete snapshot", corrupt: func(t *testing.T, n *testNode) {
 			for _, name := range []string{"node.json.new", "state.db.new", "raft/snapshots/9-99-9.tmp/state.bin"} {
 				path := n.path(name)
 				err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("half"), 0o600))
@@ -219,7 +219,7 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 			remove(t, n.path("state.db"), n.snapshots()[0])
 			edit(t, n.snapshots()[0]+"/meta.json", flipBit)
 		}},
-		{name: "checkpoint of another cluster", startError: []string{"belongs to cluster", "its own data directory"},
+		{name: "checkpoint of another cluster", startError: []string{"belongs to cluster", "DataDir"},
 			corrupt: func(t *testing.T, n *testNode) { replaceFile(t, n.path("state.db"), other.path("state.db")) }},
 
 		{name: "snapshot with a flipped bit", log: snapshotCorrupted, quarantine: "-",
@@ -232,7 +232,7 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 			corrupt: func(t *testing.T, n *testNode) { remove(t, n.snapshots()[1]+"/checksum") }},
 		{name: "no snapshots", startError: noSnapshot,
 			corrupt: func(t *testing.T, n *testNode) { remove(t, n.snapshots()...) }},
-		{name: "snapshot of another node", startError: []string{"of another node"},
+		{name: "snapshot of another node", startError: []string{"another node"},
 			corrupt: func(t *testing.T, n *testNode) {
 				foreign := other.snapshots()[0]
 				err := os.CopyFS(n.path("raft", "snapshots", filepath.Base(foreign)), os.DirFS(foreign))
@@ -254,7 +254,7 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), flipBitInData) }},
 		{name: "log of zeros", startError: []string{"corrupted", "raft.db", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("raft", "raft.db"), zero) }},
-		{name: "log of another node", startError: []string{"of another node", joinAgain},
+		{name: "log of another node", startError: []string{"another node", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) {
 				replaceFile(t, n.path("raft/raft.db"), other.path("raft/raft.db"))
 			}},
@@ -265,9 +265,9 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("node.json"), flipBit) }},
 		{name: "identity truncated", startError: []string{"node.json is corrupted", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { edit(t, n.path("node.json"), truncate) }},
-		{name: "identity of another node", startError: []string{"of another node", joinAgain},
+		{name: "identity of another node", startError: []string{"another node", joinAgain},
 			corrupt: func(t *testing.T, n *testNode) { replaceFile(t, n.path("node.json"), other.path("node.json")) }},
-		{name: "identity of a newer format", startError: []string{"node.json has format 2", "start a newer muster"},
+		{name: "identity of a newer format", startError: []string{"node.json uses format 2", "upgrade Muster"},
 			corrupt: func(t *testing.T, n *testNode) {
 				edit(t, n.path("node.json"), replaceText(`"format": 1`, `"format": 2`))
 			}},
@@ -320,7 +320,7 @@ func TestStartWithOlderLogOrCheckpoint(t *testing.T) {
 		n.stop()
 		newer := network.clone(n)
 		replaceFile(t, n.path("raft/raft.db"), old.path("raft/raft.db"))
-		n.wantStartError("lost or replaced by an older copy", "the checkpoint includes entry", "let it join again")
+		n.wantStartError("lost or replaced by an older copy", "checkpoint includes entry", "let it rejoin")
 
 		replaceFile(t, newer.path("state.db"), old.path("state.db"))
 		newer.mustStart()
@@ -351,7 +351,7 @@ func TestStartWithCheckpointOfNewerFormat(t *testing.T) {
 	if err := errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
-	n.wantStartError("state.db", "newer file format", "use a newer muster")
+	n.wantStartError("state.db", "newer file format", "upgrade Muster")
 	n.wantQuarantine("")
 }
 
@@ -397,7 +397,7 @@ func (n *testNode) startCorrupted(c testutil.Corruption, check func() error) (re
 	}
 	if err != nil {
 		text := err.Error()
-		helpful := strings.Contains(text, "let it join again") || strings.Contains(text, "newer muster")
+		helpful := strings.Contains(text, "let it rejoin") || strings.Contains(text, "upgrade Muster")
 		if strings.Contains(text, "\n") || !helpful {
 			n.t.Errorf("%s: the error does not explain in one line what to do: %q", c, text)
 		}

@@ -33,7 +33,7 @@ const (
 
 // ErrStateCorrupted is the error of [Server.Failed] if a majority of the voters has another state
 // than the node. The next start replaces the node's files.
-var ErrStateCorrupted = errors.New("the state is corrupted")
+var ErrStateCorrupted = errors.New("state is corrupted")
 
 // corruption is the content of the mark.
 type corruption struct {
@@ -57,15 +57,15 @@ func (s *Server) checkState(ctx context.Context) error {
 		return nil
 	}
 
-	s.machine.Stop(fmt.Errorf("%w: the state of this node is corrupted, and the node is stopping; ask another node",
+	s.machine.Stop(fmt.Errorf("%w: this node is shutting down because its state is corrupted; try another node",
 		fault.ErrNotReady))
-	s.config.Logger.Error("the state of this node is corrupted: a majority of the voters has another state; "+
-		"the node stops, and gets a new copy of the state at the next start",
-		"index", check.index, "state_hash", check.own, "other_hashes", check.others())
+	s.config.Logger.Error("state hash differs from the majority of voters; shutting down",
+		"index", check.index, "state_hash", check.own, "other_hashes", check.others(),
+		"hint", "restart the node to replace its corrupted state with a copy from the cluster")
 
 	err := s.markCorrupted(check)
 	s.awaitTransfer(ctx)
-	return errors.Join(fmt.Errorf("%w at index %d: its hash is %s, and the other nodes have %s",
+	return errors.Join(fmt.Errorf("%w at index %d: local hash is %s, but other nodes report %s",
 		ErrStateCorrupted, check.index, check.own, check.others()), err)
 }
 
@@ -101,7 +101,7 @@ func (s *Server) markCorrupted(check *stateCheck) error {
 	path := filepath.Join(s.config.DataDir, corruptedName)
 	write := func() error { return datadir.WriteFile(path, append(b, '\n')) }
 	if err := s.stalls.Watch(path, write); err != nil {
-		return fmt.Errorf("mark the state as corrupted: %w", err)
+		return fmt.Errorf("write corruption marker: %w", err)
 	}
 	return nil
 }
@@ -122,8 +122,8 @@ func (s *Server) replaceCorrupted() (rejoin membership.Rejoin, err error) {
 
 	if mark != nil {
 		if last != nil && mark.Time.Sub(last.Time) < corruptionLimit {
-			return rejoin, fmt.Errorf("the state of this node was corrupted twice within an hour, at %s and at %s: "+
-				"test the memory and the disk of this machine, then remove %s and start the node again",
+			return rejoin, fmt.Errorf("state corruption was detected twice within an hour, at %s and %s: "+
+				"test this machine's memory and disk, then remove %s and restart the node",
 				last.Time.Format(time.RFC3339), mark.Time.Format(time.RFC3339), filepath.Join(dir, replacedName))
 		}
 		defer s.stalls.Begin(dir, 0)()
@@ -151,8 +151,7 @@ func (s *Server) quarantineState() error {
 		case err != nil:
 			return err
 		default:
-			s.config.Logger.Warn("the state of this node was corrupted; a file was set aside",
-				"file", name, "now_at", to)
+			s.config.Logger.Warn("quarantined file after state corruption", "file", name, "moved_to", to)
 		}
 	}
 	return nil
@@ -172,11 +171,11 @@ func readCorruption(dir, name string) (*corruption, error) {
 	mark := new(corruption)
 	err = json.Unmarshal(b, mark)
 	if err == nil && mark.ClusterID == "" {
-		err = errors.New("the cluster ID is missing")
+		err = errors.New("missing cluster ID")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%s is corrupted (%w): "+
-			"empty the data directory and let the node join its cluster again", path, err)
+			"empty the data directory and let the node rejoin its cluster", path, err)
 	}
 	return mark, nil
 }

@@ -46,7 +46,7 @@ type memberProber struct{ server *Server }
 func (p memberProber) Probe(ctx context.Context, t probe.Target) probe.Result {
 	s := p.server
 	if err := s.member.AwaitAddresses(ctx); err != nil {
-		return probe.Result{Outcome: probe.Error, Output: "the addresses of the nodes are not known yet"}
+		return probe.Result{Outcome: probe.Error, Output: "cluster node addresses are not known yet"}
 	}
 	s.endpoints.update(ctx)
 	return s.prober.Probe(ctx, t)

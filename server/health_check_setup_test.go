@@ -48,7 +48,7 @@ func (n *testNode) expectOwn(addresses ...string) {
 		to := netip.MustParseAddrPort(address)
 		target := probe.Target{Address: to.Addr().String(), Port: int(to.Port()), Check: i.Normalize().Checks[0]}
 		got, err := n.checker.HandleConfirm(ctx, target)
-		if err != nil || !strings.Contains(got.Result.Output, "the registry itself") {
+		if err != nil || !strings.Contains(got.Result.Output, "own endpoints") {
 			n.t.Errorf("check of %s: %+v, %v; want it forbidden", address, got, err)
 		}
 	}

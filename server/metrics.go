@@ -18,32 +18,32 @@ import (
 // registerMetrics registers the metrics of all parts except Raft, the HTTP API and DNS.
 func (s *Server) registerMetrics() error {
 	metrics := []prometheus.Collector{
-		metric.Gauge("muster_build_info", "1; the label has the version of this node.",
+		metric.Gauge("muster_build_info", "Always 1, labeled with the version that this node is running.",
 			prometheus.Labels{"version": s.config.Version},
 			func() float64 { return 1 }),
-		metric.Gauge("muster_start_time_seconds", "When this node started, in seconds since 1970.", nil,
+		metric.Gauge("muster_start_time_seconds", "Start time of this node, in seconds since the Unix epoch.", nil,
 			func() float64 { return float64(s.member.StartedAt().UnixMilli()) / 1000 }),
-		metric.Gauge("muster_leader", "1 if this node is the leader.", nil,
+		metric.Gauge("muster_leader", "Whether this node is the Raft leader (1) or not (0).", nil,
 			func() float64 { return metric.Bool(s.member.IsLeader()) }),
-		metric.Counter("muster_elections_total", "New leaders that this node has seen since its start.", nil,
+		metric.Counter("muster_elections_total", "Number of leader changes seen by this node.", nil,
 			s.member.Elections),
-		metric.Gauge("muster_voters", "Voters of the cluster, also those that are down.", nil,
+		metric.Gauge("muster_voters", "Number of voters in the cluster, including unreachable ones.", nil,
 			func() float64 { return float64(len(s.member.Voters())) }),
 		metric.Gauge("muster_failure_tolerance",
-			"Voters that may still fail until writes fail, as this node sees it.", nil,
+			"Number of voters that can fail without losing quorum, as seen by this node.", nil,
 			func() float64 { return float64(s.member.View().FailureTolerance()) }),
 
-		metric.Gauge("muster_disk_free_bytes", "Free space in the file system of the data directory.", nil,
+		metric.Gauge("muster_disk_free_bytes", "Free space on the data directory's file system, in bytes.", nil,
 			func() float64 { return float64(s.disk.Latest().Free) }),
 		metric.Gauge("muster_disk_reserve_bytes", "Free space below which this node rejects writes.", nil,
 			func() float64 { return float64(s.disk.Latest().Reserve) }),
-		metric.Gauge("muster_disk_low", "1 if this node rejects writes because of the disk reserve.", nil,
+		metric.Gauge("muster_disk_low", "1 if this node is rejecting writes because its disk is nearly full.", nil,
 			func() float64 { return metric.Bool(s.disk.Latest().Low) }),
-		metric.Gauge("muster_log_bytes", "Bytes of the entries in the Raft log.", nil,
+		metric.Gauge("muster_log_bytes", "Total size of the entries in the Raft log, in bytes.", nil,
 			func() float64 { return float64(s.member.LogBytes()) }),
 
 		metric.Gauge("muster_state_disagreeing_voters",
-			"Voters that had another state at the same index at the last check.", nil,
+			"Number of voters whose state hash differed from this node's at the last comparison.", nil,
 			func() float64 { return float64(s.stateChecker.disagreeing.Load()) }),
 		metric.Gauge("muster_state_corrupted", "1 for an hour after this node's state was found to be corrupted.", nil,
 			func() float64 {
@@ -52,40 +52,43 @@ func (s *Server) registerMetrics() error {
 
 		writesCollector{server: s},
 
-		metric.Gauge("muster_checks_assigned", "Checks that are assigned to this node.", nil,
+		metric.Gauge("muster_checks_assigned", "Number of health checks assigned to this node.", nil,
 			func() float64 { return float64(s.checker.Stats().Assigned) }),
-		metric.Gauge("muster_checks_running", "Checks that this node runs now.", nil,
+		metric.Gauge("muster_checks_running", "Number of health checks in flight on this node.", nil,
 			func() float64 { return float64(s.checker.Stats().Running) }),
-		metric.Gauge("muster_checks_waiting", "Checks that wait on this node until fewer others run.", nil,
+		metric.Gauge("muster_checks_waiting", "Number of health checks queued behind the concurrency limit.", nil,
 			func() float64 { return float64(s.checker.Stats().Waiting) }),
 		metric.Counter("muster_check_results_total",
-			"Results for which this node reported a new status to the leader.", nil,
+			"Number of health check status changes that this node reported to the leader.", nil,
 			s.checker.Reports),
-		metric.Counter("muster_check_confirmations_total", "Checks that this node asked other nodes to confirm.", nil,
+		metric.Counter("muster_check_confirmations_total",
+			"Number of health check failures that this node asked other nodes to confirm.", nil,
 			s.checker.Confirmations),
-		metric.Gauge("muster_check_isolated", "1 if other nodes can reach several instances that this node can't.", nil,
+		metric.Gauge("muster_check_isolated",
+			"1 if this node cannot reach several instances that other nodes can.", nil,
 			func() float64 { return metric.Bool(s.checker.Isolated()) }),
-		metric.Counter("muster_check_decisions_total", "Checks that changed while this node was the leader.", nil,
+		metric.Counter("muster_check_decisions_total", "Number of health check changes committed as leader.", nil,
 			s.evaluator.Changes),
 		metric.Counter("muster_check_preserved_total",
-			"Checks that stayed in discovery because of the limit for timeouts.", nil,
+			"Number of health check timeouts ignored because too many checks timed out at once.", nil,
 			s.evaluator.Preserved),
 		metric.Counter("muster_check_damped_total",
-			"Results that were rejected because the instance was flapping.", nil,
+			"Number of health check results suppressed by flap damping.", nil,
 			s.evaluator.Damped),
 		metric.Refusals("check_rate", s.checker.Delayed),
 	}
 
 	for _, outcome := range probe.Outcomes {
 		labels := prometheus.Labels{"result": outcome.String()}
-		metrics = append(metrics, metric.Counter("muster_checks_total", "Checks that this node ran.", labels,
+		metrics = append(metrics, metric.Counter("muster_checks_total",
+			"Number of health checks run by this node, by result.", labels,
 			func() uint64 { return s.checker.Outcomes(outcome) }))
 	}
 	for to := range history.NumConditions {
 		for rule := history.Rule(1); rule < history.NumRules; rule++ {
 			labels := prometheus.Labels{"to": to.String(), "rule": rule.String()}
 			metrics = append(metrics, metric.Counter("muster_transitions_total",
-				"Transitions of instances, the same on all nodes.", labels,
+				"Number of instance state transitions. All nodes count the same transitions.", labels,
 				func() uint64 { return s.machine.TransitionCount(to, rule) }))
 		}
 	}
@@ -105,7 +108,7 @@ func (s *Server) registerMetrics() error {
 type writesCollector struct{ server *Server }
 
 var writesDesc = prometheus.NewDesc("muster_writes_available",
-	"1 if writes through this node can succeed now. Otherwise 0, and the label is the code of the reason.",
+	"Whether writes through this node can succeed (1) or not (0). The reason label holds the error code.",
 	[]string{"reason"}, nil)
 
 // Describe implements [prometheus.Collector].
@@ -126,7 +129,7 @@ func (s *Server) certificateMetrics() []prometheus.Collector {
 		return nil
 	}
 	const name = "muster_certificate_expiry_time_seconds"
-	const help = "When a certificate in use expires, in seconds since 1970."
+	const help = "Expiry time of a certificate in use, in seconds since the Unix epoch."
 	return []prometheus.Collector{
 		metric.Gauge(name, help, prometheus.Labels{"certificate": "node"},
 			func() float64 { return float64(s.tls.Status().ExpiresAt.Unix()) }),
@@ -140,8 +143,8 @@ func (s *Server) certificateMetrics() []prometheus.Collector {
 type servicesCAMetric struct{ dir *auth.NodeDir }
 
 var servicesCAExpiry = prometheus.NewDesc("muster_services_ca_expiry_time_seconds",
-	"When the CA that signs the certificates of services expires, in seconds since 1970. "+
-		"The labels have fingerprints of CAs.",
+	"Expiry time of the CA that signs service certificates, in seconds since the Unix epoch. "+
+		"The labels hold CA fingerprints.",
 	[]string{"issuer", "trusted"}, nil)
 
 func (servicesCAMetric) Describe(out chan<- *prometheus.Desc) { out <- servicesCAExpiry }

@@ -1,7 +1,6 @@
 package server
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -15,36 +14,33 @@ const minServiceCertTTL = 2 * time.Second
 // validateAccess returns an error unless the node is secure, listens only on the loopback
 // interface, or is insecure on purpose.
 func (c Config) validateAccess() error {
+	tlsDir := c.nameOf("TLSDir")
+	insecure := c.nameOf("Insecure")
+	public := c.nameOf("Public")
 	switch {
 	case c.TLSDir != "" && c.Insecure:
-		return errors.New("--tls-dir and --insecure exclude each other: a node is either secure or insecure")
+		return fmt.Errorf("%s and %s are mutually exclusive", tlsDir, insecure)
 	case c.ServiceCertTTL != 0 && c.ServiceCertTTL < minServiceCertTTL:
-		return fmt.Errorf("--service-cert-ttl must be at least %s, not %s", minServiceCertTTL, c.ServiceCertTTL)
+		return c.invalid("ServiceCertTTL", c.ServiceCertTTL, "must be at least "+minServiceCertTTL.String())
 	case c.TLSDir != "":
-		return c.Public.Validate("--public")
+		return c.Public.Validate(public)
 	case len(c.Public) > 0:
-		return errors.New("--public needs --tls-dir: without it, everybody may read and change all services")
+		return fmt.Errorf("%s requires %s: without TLS, every service is already public", public, tlsDir)
 	case c.Insecure:
 		return nil
 	}
 
-	bound := []struct{ flag, address string }{
-		{flag: "--http-addr", address: c.HTTPAddr},
-		{flag: "--peer-addr", address: c.PeerAddr},
-		{flag: "--gossip-addr", address: c.GossipAddr},
-	}
-	for _, b := range bound {
-		if !IsLoopback(b.address) {
-			return fmt.Errorf("%s %s is not a loopback address, "+
-				"so everybody who reaches it could change the registry: "+
-				"enable TLS and tokens with --tls-dir (see 'muster tls init --help'), or allow that with --insecure",
-				b.flag, b.address)
+	for _, a := range c.addresses() {
+		if !IsLoopback(a.bound) {
+			return fmt.Errorf("%s %s is not a loopback address, so anyone who can reach it could modify the registry: "+
+				"enable TLS and tokens with %s (see 'muster help tls init'), or accept the risk with %s",
+				c.nameOf(a.boundField), a.bound, tlsDir, insecure)
 		}
 	}
 	if c.DNSAddr != "" && !IsLoopback(c.DNSAddr) {
-		return fmt.Errorf("--dns-addr %s is not a loopback address, "+
-			"so everybody who reaches it could read the registry: "+
-			"enable TLS and tokens with --tls-dir and --public, or allow that with --insecure", c.DNSAddr)
+		return fmt.Errorf("%s %s is not a loopback address, so anyone who can reach it could read the registry: "+
+			"enable TLS and tokens with %s and %s, or accept the risk with %s",
+			c.nameOf("DNSAddr"), c.DNSAddr, tlsDir, public, insecure)
 	}
 	return nil
 }

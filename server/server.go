@@ -116,11 +116,11 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 		return err
 	}
 	if s.listener, err = sockets.listenHTTP(ctx, "tcp", s.config.HTTPAddr); err != nil {
-		return fmt.Errorf("open the HTTP port: %w", err)
+		return fmt.Errorf("open HTTP port: %w", err)
 	}
 	if s.config.DNSAddr != "" {
 		if s.dnsPorts, err = dns.Listen(ctx, s.config.DNSAddr); err != nil {
-			return fmt.Errorf("open the DNS port: %w", err)
+			return fmt.Errorf("open DNS port: %w", err)
 		}
 	}
 
@@ -172,10 +172,10 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 
 	background := context.Background()
 	s.stopStorage = concurrent.Start(background, s.disk.Run, s.watchFailures,
-		func(ctx context.Context) { s.fail("write the checkpoint", s.machine.RunCheckpoints(ctx, s.checkpoint)) },
+		func(ctx context.Context) { s.fail("write checkpoint", s.machine.RunCheckpoints(ctx, s.checkpoint)) },
 	)
 	s.stopWorkers = concurrent.Start(background, s.node.Run, s.checker.Run, s.endpoints.run, s.reloadTLS, s.recordStart,
-		func(ctx context.Context) { s.fail("check the state", s.checkState(ctx)) },
+		func(ctx context.Context) { s.fail("verify state hash", s.checkState(ctx)) },
 		func(context.Context) { s.fail("serve HTTP", s.serveAPI()) },
 		func(ctx context.Context) {
 			if s.dnsPorts != nil {

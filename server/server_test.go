@@ -96,7 +96,7 @@ func TestClusterSurvivesTheReplacementOfAllNodes(t *testing.T) {
 				return err
 			})
 			for _, err := range []error{n.Ready(), n.node.ReadyWithoutLeader()} {
-				if err == nil || !strings.Contains(err.Error(), "has no vote yet") {
+				if err == nil || !strings.Contains(err.Error(), "not a voter yet") {
 					t.Errorf("when %s serves its first read, it says %v, want that it has no vote yet", n.conf.ID, err)
 				}
 			}

@@ -33,7 +33,7 @@ func (s *Server) closeUnlessStalled(ctx context.Context) error {
 		case <-time.After(time.Second):
 			if err := s.stalls.Err(); err != nil {
 				s.member.ClosePorts()
-				return fmt.Errorf("close the files: %w", err)
+				return fmt.Errorf("close data files: %w", err)
 			}
 		}
 	}
@@ -49,7 +49,7 @@ func (s *Server) close(ctx context.Context) error {
 		}
 	}
 	if s.http != nil {
-		check("stop the HTTP server", s.http.Shutdown(ctx))
+		check("shut down HTTP server", s.http.Shutdown(ctx))
 	}
 	s.stopWorkers()
 	if s.prober != nil {
@@ -57,21 +57,21 @@ func (s *Server) close(ctx context.Context) error {
 	}
 	s.stopStorage() // Entries that are applied later are still in the Raft log.
 	if s.member != nil {
-		check("leave the cluster", s.member.Close(ctx))
+		check("stop Raft and gossip", s.member.Close(ctx))
 	}
 	if s.checkpoint != nil {
-		check("close the checkpoint", s.checkpoint.Close())
+		check("close checkpoint", s.checkpoint.Close())
 	}
 	if s.dnsPorts != nil {
 		s.dnsPorts.Close()
 	}
 	if s.listener != nil {
 		if err := s.listener.Close(); !errors.Is(err, net.ErrClosed) {
-			check("close the HTTP port", err)
+			check("close HTTP port", err)
 		}
 	}
 	if s.dataDir != nil {
-		check("unlock the data directory", s.dataDir.Close())
+		check("unlock data directory", s.dataDir.Close())
 	}
 	return errors.Join(errs...)
 }
@@ -94,12 +94,12 @@ func (s *Server) fail(action string, err error) {
 func (s *Server) watchFailures(ctx context.Context) {
 	select {
 	case err := <-s.machine.Failed():
-		s.fail("apply the Raft log", err)
+		s.fail("apply Raft log", err)
 	case err := <-s.member.Failed():
 		if errors.Is(err, diskstall.ErrStalled) {
 			s.closeClientPorts() // A thread that waits for the disk can keep the process from exiting.
 		}
-		s.fail("take part in the cluster", err)
+		s.fail("run Raft and gossip", err)
 	case <-ctx.Done():
 	}
 }

@@ -16,7 +16,7 @@ import (
 func (s *Server) saveUpload(upload io.Reader) (io.ReadSeekCloser, error) {
 	file, err := os.CreateTemp(s.config.DataDir, "restore-*.tmp")
 	if err != nil {
-		return nil, fmt.Errorf("create a file for the snapshot: %w", err)
+		return nil, fmt.Errorf("create temporary snapshot file: %w", err)
 	}
 	err = os.Remove(file.Name())
 	if err == nil {

@@ -116,7 +116,7 @@ func (c *stateChecker) handleHashRequest(ctx context.Context, index uint64) (cod
 	if hash, ok := c.machine.HashAt(index); ok {
 		return hash, nil
 	}
-	return codec.Hash{}, fmt.Errorf("this node does not know the hash of its state at index %d", index)
+	return codec.Hash{}, fmt.Errorf("no state hash available for index %d", index)
 }
 
 // report logs when voters begin and cease to disagree with this node.
@@ -126,10 +126,10 @@ func (c *stateChecker) report(check *stateCheck) {
 	log := c.log.With("index", check.index, "state_hash", check.own, "other_hashes", check.others())
 	switch {
 	case disagreeing > 0 && before == 0:
-		log.Error("nodes have different states at the same index, " +
-			"and no majority of the voters agrees against this node")
+		log.Error("state hash mismatch between nodes",
+			"hint", "this node keeps running because no majority of voters reports a different hash")
 	case disagreeing == 0 && before > 0:
-		log.Info("all nodes that respond have the same state again")
+		log.Info("state hashes match again on all reachable nodes")
 	}
 }
 

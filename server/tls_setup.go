@@ -23,25 +23,25 @@ func (s *Server) openTLS() (err error) {
 // configuration needs a logger.
 func (c Config) OpenTLS() (*auth.NodeDir, error) {
 	if c.Insecure {
-		c.Logger.Warn("this node runs with --insecure: " +
-			"everybody who reaches its ports can read and change the registry")
+		c.Logger.Warn("running without TLS or authentication",
+			"hint", c.nameOf("Insecure")+" lets anyone who can reach this node read and modify the registry")
 	}
 	if c.TLSDir == "" {
 		return nil, nil
 	}
 	if c.DNSAddr != "" && len(c.Public) == 0 {
-		c.Logger.Warn("DNS will answer for no service, because its queries have no token: " +
-			"name the services that everybody may read with --public")
+		c.Logger.Warn("DNS is enabled, but no service is public",
+			"hint", "DNS queries carry no token; list the services that anyone may read in "+c.nameOf("Public"))
 	}
 
 	dir, err := auth.OpenNodeDir(c.TLSDir, c.Logger)
 	if errors.Is(err, os.ErrPermission) {
 		// The directory may be /etc/muster, whose other files must not belong to the node.
-		err = fmt.Errorf("%w; the node runs as user %d, so give it the certificates and keys with chown",
+		err = fmt.Errorf("%w; the node runs as user %d, so chown the certificates and keys to that user",
 			err, os.Geteuid())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("--tls-dir: %w", err)
+		return nil, fmt.Errorf("%s: %w", c.nameOf("TLSDir"), err)
 	}
 	return dir, nil
 }
@@ -82,7 +82,7 @@ func (s *Server) URL() string {
 func (s *Server) reloadTLS(ctx context.Context) {
 	for s.tls != nil && concurrent.SleepAligned(ctx, auth.ReloadInterval) {
 		if s.tls.Reload(s.config.Logger) {
-			s.fail("use the new gossip keys", s.member.Gossip.UpdateKeys())
+			s.fail("install new gossip keys", s.member.Gossip.UpdateKeys())
 		}
 	}
 }

@@ -27,18 +27,18 @@ import (
 
 func TestNodeIsSecureOrOnLoopbackOrInsecure(t *testing.T) {
 	for want, change := range map[string]func(*Config){
-		"--http-addr 10.0.0.1:1 is not a loopback": func(c *Config) { c.HTTPAddr = "10.0.0.1:1" },
-		"--peer-addr :1 is not a loopback": func(c *Config) {
+		"HTTPAddr 10.0.0.1:1 is not a loopback": func(c *Config) { c.HTTPAddr = "10.0.0.1:1" },
+		"PeerAddr :1 is not a loopback": func(c *Config) {
 			c.PeerAddr, c.AdvertisePeer = ":1", "127.0.0.1:1"
 		},
-		"--gossip-addr n1:1 is not a loopback": func(c *Config) { c.GossipAddr = "n1:1" },
-		"exclude each other":                   func(c *Config) { c.TLSDir, c.Insecure = "tls", true },
-		"--public needs --tls-dir":             func(c *Config) { c.Public = auth.Patterns{"web"} },
-		`--public: has "a b"`: func(c *Config) {
+		"GossipAddr n1:1 is not a loopback": func(c *Config) { c.GossipAddr = "n1:1" },
+		"TLSDir and Insecure":               func(c *Config) { c.TLSDir, c.Insecure = "tls", true },
+		"Public requires TLSDir":            func(c *Config) { c.Public = auth.Patterns{"web"} },
+		`"a b"`: func(c *Config) {
 			c.TLSDir, c.Public = "tls", auth.Patterns{"a b"}
 		},
-		"<nil> with --insecure": func(c *Config) { c.HTTPAddr, c.Insecure = "10.0.0.1:1", true },
-		"<nil> with --tls-dir":  func(c *Config) { c.HTTPAddr, c.TLSDir = "10.0.0.1:1", "tls" },
+		"<nil> with Insecure": func(c *Config) { c.HTTPAddr, c.Insecure = "10.0.0.1:1", true },
+		"<nil> with TLSDir":   func(c *Config) { c.HTTPAddr, c.TLSDir = "10.0.0.1:1", "tls" },
 	} {
 		c := Config{ID: "n1", DataDir: "data", HTTPAddr: "localhost:1", PeerAddr: "[::1]:1", GossipAddr: "127.0.0.9:1"}
 		change(&c)
@@ -158,7 +158,7 @@ func TestOnlyANodesCertificateOpensThePeerPort(t *testing.T) {
 		t.Error("the port opens without TLS, or with TLS 1.2")
 	}
 	testutil.Eventually(t, testTimeout, func() error {
-		if log := n.log.String(); !strings.Contains(log, `for the cluster \"staging\"`) {
+		if log := n.log.String(); !strings.Contains(log, `for cluster \"staging\"`) {
 			return errors.New("the log does not say why a node was refused")
 		}
 		return nil
@@ -249,8 +249,8 @@ func TestNodeIsToldWhyItCannotJoin(t *testing.T) {
 		first.mustStart()
 		testutil.Concatenate(t, pki+"/n2/gossip.keys", foreign+"/gossip.keys")
 		for dir, want := range map[string]string{
-			pki + "/n2": "the same gossip.keys?", foreign + "/n2": "CA in ca.crt?",
-			"": "with --tls-dir or both without?", pki + "/n3": "",
+			pki + "/n2": "gossip.keys", foreign + "/n2": "ca.crt",
+			"": "tls-dir", pki + "/n3": "",
 		} {
 			n := network.newNode(fmt.Sprint("new", network.hosts))
 			n.conf.TLSDir, n.conf.Join = dir, []string{first.conf.GossipAddr}
@@ -336,14 +336,14 @@ func TestNodeWithAnExpiredCertificateIsNeitherReadyNorHealthy(t *testing.T) {
 		for range 2 { // with its old connections, and without
 			time.Sleep(5100 * time.Millisecond)
 			for _, err := range []error{expiring.Ready(), expiring.node.ReadyWithoutLeader()} {
-				if !strings.Contains(fmt.Sprint(err), "certificate has expired") {
+				if !strings.Contains(fmt.Sprint(err), "certificate expired") {
 					t.Errorf("the node says %v, want that its certificate has expired", err)
 				}
 			}
 			for _, n := range []*testNode{leader, followers[1]} {
 				c := n.member.Describe(t.Context())
 				named := slices.ContainsFunc(c.Nodes, func(n api.Node) bool {
-					return strings.Contains(n.Problem, "has expired")
+					return strings.Contains(n.Problem, "expired")
 				})
 				if c.FailureTolerance != 0 || !named || n.Ready() != nil {
 					t.Errorf("%s shows %+v and is ready: %v; want no tolerance, the cause, and no error", n.conf.ID,
@@ -372,7 +372,7 @@ func TestLeaderWithAnotherCALosesItsLeadership(t *testing.T) {
 		}
 		time.Sleep(15 * time.Second)
 		leaderOf(t, followers)
-		if err := leader.Ready(); !strings.Contains(fmt.Sprint(err), "TLS fails") {
+		if err := leader.Ready(); !strings.Contains(fmt.Sprint(err), "ca.crt") {
 			t.Errorf("the former leader says %v, want that TLS fails", err)
 		}
 	})

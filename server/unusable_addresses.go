@@ -7,32 +7,18 @@ import (
 	"net/netip"
 )
 
-// CheckAddresses finds addresses that can't work between several machines, such as the default ones
-// on the loopback interface. It returns an error if the other nodes could never reach this one, and
-// otherwise warnings. Both name the flag to correct. The configuration must be valid.
+// CheckAddresses detects addresses that cannot work across machines, such as the loopback defaults.
+// It returns an error if the other nodes could never reach this one, and warnings for lesser
+// problems. Both name the field to correct. The configuration must be valid.
 func (c Config) CheckAddresses() (warnings []string, err error) {
-	nodes := []nodeAddress{
-		{
-			flag:          "--peer-addr",
-			advertiseFlag: "--advertise-peer",
-			bound:         c.PeerAddr,
-			advertised:    c.AdvertisePeer,
-		},
-		{
-			flag:          "--gossip-addr",
-			advertiseFlag: "--advertise-gossip",
-			bound:         c.GossipAddr,
-			advertised:    c.AdvertiseGossip,
-			resolved:      true,
-		},
-	}
+	addresses := c.addresses()
+	api, nodes := addresses[0], addresses[1:]
 
-	// Look for an address which shows that the cluster has other machines.
-	// remote gets its flag and its value.
+	// Look for an address which shows that the cluster spans several machines.
 	remote := ""
 	for _, a := range nodes {
 		if ip, ok := a.ip(); ok && !ip.IsLoopback() {
-			remote = a.String()
+			remote = c.describe(a)
 		}
 	}
 	for _, address := range c.Join {
@@ -44,7 +30,7 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 			break // Try no further names, because each lookup that fails could take seconds.
 		}
 		if !ip.IsLoopback() {
-			remote = "--join " + address
+			remote = c.nameOf("Join") + " " + address
 		}
 	}
 	if remote == "" {
@@ -53,21 +39,16 @@ func (c Config) CheckAddresses() (warnings []string, err error) {
 
 	for _, a := range nodes {
 		if ip, ok := a.ip(); ok && ip.IsLoopback() {
-			return nil, fmt.Errorf("%s is the loopback address %s, which other machines can't reach, "+
-				"but %s is for several machines: set %s to an address of this machine in their network",
-				a, ip, remote, a.changeFlag())
+			return nil, fmt.Errorf("%s resolves to the loopback address %s, but %s implies a multi-machine cluster: "+
+				"set %s to an address that the other machines can reach",
+				c.describe(a), ip, remote, c.nameOf(a.effectiveField()))
 		}
 	}
 
-	api := nodeAddress{
-		flag:          "--http-addr",
-		advertiseFlag: "--advertise-http",
-		bound:         c.HTTPAddr,
-		advertised:    c.AdvertiseHTTP,
-	}
 	if ip, ok := api.ip(); ok && ip.IsLoopback() {
-		warning := fmt.Sprintf("%s is the loopback address %s: clients on other machines can't use this node, "+
-			"even when it is the leader; set --http-addr or --advertise-http", api, ip)
+		warning := fmt.Sprintf("%s resolves to the loopback address %s, so clients on other machines cannot "+
+			"reach this node, even when it is the leader; set %s or %s",
+			c.describe(api), ip, c.nameOf(api.boundField), c.nameOf(api.advertisedField))
 		warnings = append(warnings, warning)
 	}
 	return append(warnings, c.checkJoinPorts()...), nil
@@ -82,10 +63,10 @@ func (c Config) checkJoinPorts() (warnings []string) {
 		if port == gossip {
 			continue
 		}
-		for flag, other := range map[string]string{"--http-addr": c.HTTPAddr, "--peer-addr": c.PeerAddr} {
+		for field, other := range map[string]string{"HTTPAddr": c.HTTPAddr, "PeerAddr": c.PeerAddr} {
 			if port == portOf(other) {
-				warning := fmt.Sprintf("--join %s has the port of %s, "+
-					"but nodes find each other at their gossip addresses: is it port %s?", address, flag, gossip)
+				warning := fmt.Sprintf("%s %s uses the port of %s instead of the gossip port; did you mean port %s?",
+					c.nameOf("Join"), address, c.nameOf(field), gossip)
 				warnings = append(warnings, warning)
 			}
 		}
@@ -101,21 +82,35 @@ func portOf(address string) string {
 // nodeAddress is an address on which a node listens, and the address that it advertises instead, if
 // any.
 type nodeAddress struct {
-	flag, advertiseFlag string
-	bound, advertised   string
-	resolved            bool // other nodes get the IP address of an advertised name, not the name
+	boundField, advertisedField string // in [Config]
+	bound, advertised           string
+	resolved                    bool // other nodes get the IP address of an advertised name, not the name
 }
 
-func (a nodeAddress) String() string {
-	return a.changeFlag() + " " + cmp.Or(a.advertised, a.bound)
-}
-
-// changeFlag returns the flag that must be changed.
-func (a nodeAddress) changeFlag() string {
-	if a.advertised != "" {
-		return a.advertiseFlag
+// addresses returns the HTTP, peer and gossip addresses, in that order.
+func (c Config) addresses() []nodeAddress {
+	return []nodeAddress{
+		{boundField: "HTTPAddr", bound: c.HTTPAddr, advertisedField: "AdvertiseHTTP", advertised: c.AdvertiseHTTP},
+		{boundField: "PeerAddr", bound: c.PeerAddr, advertisedField: "AdvertisePeer", advertised: c.AdvertisePeer},
+		{
+			boundField: "GossipAddr", bound: c.GossipAddr,
+			advertisedField: "AdvertiseGossip", advertised: c.AdvertiseGossip,
+			resolved: true,
+		},
 	}
-	return a.flag
+}
+
+// describe returns the name and the value of the field that other nodes use.
+func (c Config) describe(a nodeAddress) string {
+	return c.nameOf(a.effectiveField()) + " " + cmp.Or(a.advertised, a.bound)
+}
+
+// effectiveField returns the field that determines the address which other nodes use.
+func (a nodeAddress) effectiveField() string {
+	if a.advertised != "" {
+		return a.advertisedField
+	}
+	return a.boundField
 }
 
 // ip returns the IP address that the other nodes use. It returns false for a name that they resolve

@@ -22,36 +22,36 @@ func TestCheckAddresses(t *testing.T) {
 		"defaults": {Config{
 			HTTPAddr: "127.0.0.1:7300", PeerAddr: "127.0.0.1:7301", GossipAddr: "127.0.0.1:7302",
 			Join: []string{"10.0.0.2:7302"},
-		}, "error: --peer-addr 127.0.0.1:7301 is the loopback address"},
+		}, "error: PeerAddr 127.0.0.1:7301"},
 		"no peer address": {
-			Config{HTTPAddr: http, PeerAddr: "127.0.0.1:7301", GossipAddr: gossip}, "set --peer-addr",
+			Config{HTTPAddr: http, PeerAddr: "127.0.0.1:7301", GossipAddr: gossip}, "set PeerAddr",
 		},
 		"no gossip address": {
-			Config{HTTPAddr: http, PeerAddr: peer, GossipAddr: "127.0.0.1:7302"}, "set --gossip-addr",
+			Config{HTTPAddr: http, PeerAddr: peer, GossipAddr: "127.0.0.1:7302"}, "set GossipAddr",
 		},
 		"own name is loopback": {
-			Config{HTTPAddr: http, PeerAddr: "localhost:7301", GossipAddr: gossip}, "set --peer-addr",
+			Config{HTTPAddr: http, PeerAddr: "localhost:7301", GossipAddr: gossip}, "set PeerAddr",
 		},
 		"advertised loopback": {Config{
 			HTTPAddr: http, PeerAddr: "0.0.0.0:7301", AdvertisePeer: "127.0.0.1:7301", GossipAddr: gossip,
-		}, "set --advertise-peer"},
+		}, "set AdvertisePeer"},
 		"advertised localhost": {Config{
 			HTTPAddr: http, PeerAddr: peer, AdvertisePeer: "localhost:7301", GossipAddr: gossip,
-		}, "set --advertise-peer"},
+		}, "set AdvertisePeer"},
 		"advertised name of gossip": {Config{
 			HTTPAddr: http, PeerAddr: peer, GossipAddr: "0.0.0.0:7302", AdvertiseGossip: "localhost:7302",
-		}, "set --advertise-gossip"},
+		}, "set AdvertiseGossip"},
 		"behind a proxy": {Config{
 			HTTPAddr: "127.0.0.1:7300", PeerAddr: "127.0.0.1:7301", GossipAddr: "127.0.0.1:7302",
 			AdvertiseHTTP: http, AdvertisePeer: "n1.example:7301", AdvertiseGossip: gossip,
 		}, ""},
-		"local API": {Config{HTTPAddr: "127.0.0.1:7300", PeerAddr: peer, GossipAddr: gossip}, "warning: --http-addr"},
+		"local API": {Config{HTTPAddr: "127.0.0.1:7300", PeerAddr: peer, GossipAddr: gossip}, "warning: HTTPAddr"},
 		"join the API": {Config{
 			HTTPAddr: http, PeerAddr: peer, GossipAddr: gossip, Join: []string{"10.0.0.2:7300"},
-		}, "warning: --join 10.0.0.2:7300 has the port of --http-addr"},
+		}, "warning: Join 10.0.0.2:7300 uses the port of HTTPAddr"},
 		"join the peer port": {Config{
 			HTTPAddr: http, PeerAddr: peer, GossipAddr: gossip, Join: []string{"10.0.0.2:7301"},
-		}, "is it port 7302?"},
+		}, "port 7302"},
 	} {
 		warnings, err := test.c.CheckAddresses()
 		got := ""

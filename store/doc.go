@@ -1,19 +1,19 @@
-// Package store holds the replicated state of a node: a [State] is a fixed list of tables. Hashes,
-// snapshots, backups, restores and checkpoints are loops over that list. To add a table, write a
-// type that implements [Loadable], and add a line to the list in tables.go.
+// Package store holds a node's replicated state. A [State] is a fixed list of tables, and hashing,
+// snapshots, backups, restores and checkpoints all iterate over that list. To add a table,
+// implement [Loadable] and add the new type to the list in tables.go.
 //
-// This package and the following ones use no files:
+// This package and the following subpackages perform no file I/O:
 //
-//   - store/table: what all tables have in common
-//   - store/catalog: the tables of instances, services, policies and maintenances
+//   - store/table: the abstractions common to all tables
+//   - store/catalog: the tables of instances, services, policies and maintenance records
 //   - store/history: the table of transitions
 //
-// The files of a node have packages of their own:
+// On-disk storage is handled by separate packages:
 //
-//   - store/checkpoint: a recent state
-//   - store/raftlog: the Raft log, the term and vote, and the Raft snapshots
-//   - store/datadir: the lock on the data directory, and the quarantine for corrupted files
-//   - store/diskspace: the free space on the disk
+//   - store/checkpoint: a recent copy of the state
+//   - store/raftlog: the Raft log, the term and vote, and Raft snapshots
+//   - store/datadir: locking the data directory and quarantining corrupted files
+//   - store/diskspace: monitoring free disk space
 //   - store/boltfile: protection against corrupted bbolt files
 //
 // This package is part of the Muster server. It is not a stable API.

@@ -153,7 +153,7 @@ func decodeIdempotencyRecord(b []byte) (*IdempotencyRecord, error) {
 	r := new(IdempotencyRecord)
 	err := codec.Decode(b, r.fields)
 	if err == nil && r.Key == "" {
-		err = fmt.Errorf("%w: the key is missing", codec.ErrCorrupt)
+		err = fmt.Errorf("%w: missing idempotency key", codec.ErrCorrupt)
 	}
 	return r, err
 }

@@ -141,7 +141,7 @@ func (s RestoreStaging) Load(key, value []byte) (RestoreStaging, error) {
 	validKey := isNext && id != "" && sameRestore
 	validSize := len(value) > 0 && s.HasRoom(value)
 	if !validKey || !validSize {
-		return s, fmt.Errorf("the chunk %q belongs to no restore", key)
+		return s, fmt.Errorf("chunk %q does not belong to any restore", key)
 	}
 	return s.Add(id, bytes.Clone(value)), nil
 }

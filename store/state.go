@@ -154,12 +154,12 @@ func (l *Loader) Add(kind byte, key, value []byte) error {
 	tables := l.state.tables
 	n := slices.IndexFunc(tables, func(t Table) bool { return t.Kind == kind })
 	if n < 0 {
-		return fmt.Errorf("a record has the unknown kind %q", kind)
+		return fmt.Errorf("unknown record kind %q", kind)
 	}
 
 	inOrder := n > l.table || (n == l.table && bytes.Compare(key, l.key) > 0)
 	if !inOrder {
-		return fmt.Errorf("record %q of table %s comes after %q of table %s",
+		return fmt.Errorf("records are out of order: %q in table %s follows %q in table %s",
 			key, tables[n].Name, l.key, tables[l.table].Name)
 	}
 	l.table = n
@@ -186,7 +186,7 @@ func (l *Loader) Finish(h Header) (s State, err error) {
 	hash := s.Hash()
 	hash.AddAll(l.Registry.VisitedHash())
 	if hash.String() != h.StateHash {
-		return State{}, errors.New("the state hash in the header does not match the content")
+		return State{}, errors.New("state hash in the header does not match the content")
 	}
 	return s, nil
 }

@@ -105,7 +105,7 @@ func (t Tokens) Load(key, value []byte) (Tokens, error) {
 		return t, err
 	}
 	if token.ID() != string(key) || t.Len() == MaxTokens {
-		return t, fmt.Errorf("%w: the token %q has another ID, or is one too many", codec.ErrCorrupt, key)
+		return t, fmt.Errorf("%w: token %q has a mismatched ID or exceeds the token limit", codec.ErrCorrupt, key)
 	}
 
 	// Add would copy the list for each record. Appending keeps the order, because the records are

@@ -1,6 +1,6 @@
-// Package callreport has the rules for the reports in which clients tell the nodes about their
-// calls to services: intervals, limits, validation and the buckets of latencies. Package
-// lb/traffic writes the reports, and package node/calls keeps and merges them.
+// Package callreport defines the rules for the traffic reports that clients send to nodes:
+// reporting intervals, size limits, validation and latency buckets. Package lb/traffic produces the
+// reports, and package node/calls stores and merges them.
 package callreport
 
 import "time"

@@ -29,11 +29,11 @@ func validateReport(r api.CallReport) *registry.InvalidError {
 	case r.Identity != "" && registry.ValidateIdentity("", r.Identity) != nil:
 		return invalid("identity", "%q is not a valid identity", r.Identity)
 	case period < MinPeriod || period > Window:
-		return invalid("period", "must be %s to %s, not %s", MinPeriod, registry.Duration(Window), r.Period)
+		return invalid("period", "must be between %s and %s, not %s", MinPeriod, registry.Duration(Window), r.Period)
 	case r.Count == 0 && !slices.ContainsFunc(r.Tries, isStalled), r.Count > maxCount:
-		return invalid("count", "must be 1 to %d, not %d", maxCount, r.Count)
+		return invalid("count", "must be between 1 and %d, not %d", maxCount, r.Count)
 	case r.Failed > r.Count:
-		return invalid("failed", "must be at most the count of %d, not %d", r.Count, r.Failed)
+		return invalid("failed", "must not exceed count (%d), got %d", r.Count, r.Failed)
 	case r.Retries > maxCount:
 		return invalid("retries", "must be at most %d, not %d", maxCount, r.Retries)
 	}
@@ -59,11 +59,11 @@ func validateBucket(b api.LatencyBucket) *registry.InvalidError {
 func validateTries(t api.TryReport) *registry.InvalidError {
 	switch {
 	case len(t.Version) > MaxText:
-		return invalid("version", "must have at most %d bytes, not %d", MaxText, len(t.Version))
+		return invalid("version", "must be at most %d bytes long, not %d", MaxText, len(t.Version))
 	case !slices.Contains(api.Results, t.Result):
 		return invalid("result", "must be one of %q, not %q", api.Results, t.Result)
 	case t.Count == 0 || t.Count > maxCount:
-		return invalid("count", "must be 1 to %d, not %d", maxCount, t.Count)
+		return invalid("count", "must be between 1 and %d, not %d", maxCount, t.Count)
 	}
 	return validateList("latencies", t.Latencies, maxBuckets, validateBucket)
 }
@@ -73,7 +73,7 @@ func validateInstance(i api.InstanceFailures) *registry.InvalidError {
 	case !registry.ValidName(i.ID):
 		return invalid("id", "%q is not a valid name", i.ID)
 	case i.Cause == "" || len(i.Cause) > MaxText:
-		return invalid("cause", "must have 1 to %d bytes, not %d", MaxText, len(i.Cause))
+		return invalid("cause", "must be 1 to %d bytes long, not %d", MaxText, len(i.Cause))
 	case i.FailedTries > maxCount:
 		return invalid("failed_tries", "must be at most %d, not %d", maxCount, i.FailedTries)
 	case i.Successes > maxCount:
@@ -81,7 +81,7 @@ func validateInstance(i api.InstanceFailures) *registry.InvalidError {
 	case i.SuccessesElsewhere > maxCount:
 		return invalid("successes_elsewhere", "must be at most %d, not %d", maxCount, i.SuccessesElsewhere)
 	case i.SuccessesAtOtherVersions > i.SuccessesElsewhere:
-		return invalid("successes_at_other_versions", "must be at most successes_elsewhere")
+		return invalid("successes_at_other_versions", "must not exceed successes_elsewhere")
 	}
 	return nil
 }

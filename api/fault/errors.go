@@ -1,8 +1,8 @@
-// Package fault defines the errors of a cluster that cannot respond. Server and clients use the
-// same values: package api translates them to HTTP responses and back, so [errors.Is] also works in
-// a client.
+// Package fault defines the errors returned when a cluster cannot serve a request. The server and
+// its clients share these values. Package api maps them to and from HTTP responses, so [errors.Is]
+// also works on the client side.
 //
-// Errors about invalid requests are in package registry.
+// Errors for invalid requests are defined in package registry.
 package fault
 
 import (
@@ -31,7 +31,7 @@ var (
 	ErrNodeTooOld = errors.New("node too old")
 
 	// ErrOutcomeUnknown matches the errors that were marked with [Unknown].
-	ErrOutcomeUnknown = errors.New("it is unknown whether the write was applied")
+	ErrOutcomeUnknown = errors.New("the write may or may not have been applied")
 
 	// ErrNotLeader means that a node got a request for the leader and is not the leader. Nothing
 	// was done. Clients never see this error, because the node that forwarded the request sends it

@@ -1,5 +1,5 @@
-// Package strictjson decodes the documents of the API.
-// The nodes and muster apply share it, so that a file has the rules of a request.
+// Package strictjson decodes the API's JSON documents with strict validation. It is used by both
+// the server and 'muster apply', so files are held to the same rules as requests.
 package strictjson
 
 import (
@@ -33,7 +33,7 @@ func Decode(body []byte, v any) error {
 		return explainJSON(err)
 	}
 	if _, err := decoder.ReadToken(); !errors.Is(err, io.EOF) {
-		return invalid("body", "has more data after the JSON object")
+		return invalid("body", "unexpected data after the JSON object")
 	}
 	return nil
 }
@@ -64,7 +64,7 @@ func limitElements[T any](limit int64) *json.Unmarshalers {
 	return json.UnmarshalFromFunc(func(decoder *jsontext.Decoder, _ *T) error {
 		if kind, decoded := decoder.StackIndex(decoder.StackDepth()); kind == '[' && decoded >= limit {
 			array := decoder.StackPointer().Parent()
-			return invalidAt(array, "must have at most %d elements, not %d or more", limit, limit+1)
+			return invalidAt(array, "must have at most %d elements, got %d or more", limit, limit+1)
 		}
 		return errors.ErrUnsupported // The library decodes the element.
 	})
@@ -118,15 +118,15 @@ func isMap(field string) bool {
 	}
 }
 
-const omitForDefault = "omit it to get the default"
+const omitForDefault = "omit it to use the default"
 
 // zeroHints has the fields whose zero value stands for a missing field, and tells what to send
 // instead.
 var zeroHints = map[string]string{
-	"id":               "only registrations can omit it, to get the default",
-	"port":             "use 1 to 65535",
-	"weight":           "to take the instance out of the traffic, start a maintenance",
-	"deregister_after": "omit it to keep the instance after its lease has expired",
+	"id":               "in a registration, omit it to use the default",
+	"port":             "use a port between 1 and 65535",
+	"weight":           "to stop sending traffic to the instance, put it into maintenance",
+	"deregister_after": "omit it to keep the instance registered after its lease expires",
 
 	// The fields of health checks.
 	"name":          omitForDefault,
@@ -136,7 +136,7 @@ var zeroHints = map[string]string{
 	"fall":          omitForDefault,
 	"path":          omitForDefault,
 	"method":        omitForDefault,
-	"expect_status": "omit it to accept 200 to 299",
+	"expect_status": "omit it to accept any 2xx status",
 
 	"try_timeout": omitForDefault,
 
@@ -151,7 +151,7 @@ func explainJSON(err error) error {
 		case errors.Is(e.Err, registry.ErrInvalid): // from limitElements
 			return e.Err
 		case errors.Is(e.Err, json.ErrUnknownName):
-			return invalidAt(e.JSONPointer, "is not a known field")
+			return invalidAt(e.JSONPointer, "unknown field")
 		case e.Err == nil, errors.Is(e.Err, strconv.ErrSyntax), errors.Is(e.Err, strconv.ErrRange):
 			got := cmp.Or(string(e.JSONValue), kindNames[e.JSONKind])
 			return invalidAt(e.JSONPointer, "must be %s, not %s", describeType(e.GoType), got)
@@ -162,11 +162,11 @@ func explainJSON(err error) error {
 	e, ok := errors.AsType[*jsontext.SyntacticError](err)
 	switch {
 	case !ok, errors.Is(err, io.ErrUnexpectedEOF):
-		return invalid("body", "is incomplete JSON")
+		return invalid("body", "unexpected end of JSON input")
 	case errors.Is(err, jsontext.ErrDuplicateName):
-		return invalidAt(e.JSONPointer.Parent(), "has the key %q twice", e.JSONPointer.LastToken())
+		return invalidAt(e.JSONPointer.Parent(), "duplicate key %q", e.JSONPointer.LastToken())
 	default:
-		return invalid("body", "is not valid JSON: %v at byte %d", e.Err, e.ByteOffset)
+		return invalid("body", "invalid JSON: %v at byte %d", e.Err, e.ByteOffset)
 	}
 }
 
@@ -202,7 +202,7 @@ func describeType(t reflect.Type) string {
 	case reflect.Bool:
 		return "true or false"
 	case reflect.Int, reflect.Int64, reflect.Uint64:
-		return "a whole number in range"
+		return "an integer within the allowed range"
 	case reflect.Float64:
 		return "a number"
 	case reflect.Slice:

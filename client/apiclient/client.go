@@ -138,7 +138,7 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 		}
 	}
 	if len(*nodes) == 0 {
-		return nil, errors.New("no node address given")
+		return nil, errors.New("no node address specified")
 	}
 	if o.Scatter {
 		rand.Shuffle(len(*nodes), func(i, j int) { (*nodes)[i], (*nodes)[j] = (*nodes)[j], (*nodes)[i] })
@@ -207,16 +207,16 @@ func parseAddress(address, defaultScheme string) (*url.URL, error) {
 	}
 	u, err := url.Parse(text)
 	if err != nil || u.Hostname() == "" || (u.Scheme != "http" && u.Scheme != "https") {
-		return nil, fmt.Errorf("%q is not a node address such as http://127.0.0.1:7300", address)
+		return nil, fmt.Errorf("invalid node address %q: must be a URL such as http://127.0.0.1:7300", address)
 	}
 	u.Path = strings.TrimRight(u.Path, "/")
 	u.RawPath = strings.TrimRight(u.RawPath, "/")
 	if u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || u.User != nil {
-		return nil, fmt.Errorf("%q is not a node address: it must have no user, query or fragment", address)
+		return nil, fmt.Errorf("invalid node address %q: must not contain user info, a query or a fragment", address)
 	}
 	port, err := strconv.ParseUint(u.Port(), 10, 16)
 	if strings.HasSuffix(u.Host, ":") || (u.Port() != "" && (err != nil || port == 0)) {
-		return nil, fmt.Errorf("%q is not a node address: the port must be a number from 1 to 65535", address)
+		return nil, fmt.Errorf("invalid node address %q: port must be a number between 1 and 65535", address)
 	}
 	return u, nil
 }

@@ -70,7 +70,7 @@ var ErrClusterMismatch = errors.New("cluster mismatch")
 type clusterMismatchError struct{ node, actual, expected string }
 
 func (e *clusterMismatchError) Error() string {
-	return fmt.Sprintf("%v: %s belongs to cluster %s, and this client uses cluster %s",
+	return fmt.Sprintf("%v: %s belongs to cluster %s, but this client expects cluster %s",
 		ErrClusterMismatch, e.node, e.actual, e.expected)
 }
 

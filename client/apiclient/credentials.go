@@ -83,20 +83,20 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 		c.source.Token, err = auth.ParseSecret(string(source.Token))
 	}
 	if auth.Secret(source.TokenFile).WellFormed() && err != nil {
-		err = errors.New("the file can't be used, and its name looks like a secret; " +
-			"give the name of a file that contains the secret")
+		err = errors.New("cannot load the token file, and its path looks like a token secret; " +
+			"specify the path of a file that contains the secret, not the secret itself")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the token: %w", err)
+		return nil, fmt.Errorf("read token: %w", err)
 	}
 	if path := source.caFile(); path != "" {
 		if c.caPool, err = auth.OpenCAPool(path); err != nil {
-			return nil, fmt.Errorf("read the CA: %w", err)
+			return nil, fmt.Errorf("read CA certificate: %w", err)
 		}
 	}
 	if source.TLSDir != "" && !source.hasToken() { // A node ignores the certificate of a client with a token.
 		if c.keyPair, err = auth.OpenKeyPair(source.TLSDir); err != nil {
-			return nil, fmt.Errorf("read the operator's certificate: %w", err)
+			return nil, fmt.Errorf("read operator certificate: %w", err)
 		}
 	}
 	return c, nil
@@ -139,7 +139,7 @@ func (c *credentials) changedAfterRefusal(refused credentialsVersion, refusal er
 		return true
 	}
 	if !c.source.isAnonymous() {
-		c.warning.Do(func() { c.log.Warn("a node does not accept the credentials of this client", "error", refusal) })
+		c.warning.Do(func() { c.log.Warn("node rejected the client's credentials", "error", refusal) })
 	}
 	return false
 }
@@ -170,8 +170,8 @@ func (c *credentials) checkAddress(node *url.URL) error {
 	if !c.source.hasToken() || node.Scheme == "https" || ip.IsLoopback() || node.Hostname() == "localhost" {
 		return nil
 	}
-	return fmt.Errorf("the token would be sent to %s without encryption: "+
-		"use https://, or no token if the cluster is insecure", node)
+	return fmt.Errorf("refusing to send the token to %s in plaintext; "+
+		"use https://, or omit the token if the cluster is insecure", node)
 }
 
 // CertificateExpiry returns when the client's own certificate expires, or the zero time if it has

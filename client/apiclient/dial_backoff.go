@@ -171,7 +171,7 @@ func (d *dialer) reserve(request *connRequest, address string, secure bool) (*no
 		}
 		d.mu.Lock()
 	}
-	return nil, errors.New("the request no longer needs a connection")
+	return nil, errors.New("dial canceled: connection no longer needed")
 }
 
 // untilWoken is a delay that only [dialer.wakeRequests] ends.

@@ -1,17 +1,18 @@
-// Package apiclient calls the HTTP API of a cluster, and fails over between its nodes.
-// The SDK and the command line share it.
+// Package apiclient is a client for the cluster's HTTP API, with failover between nodes. It is
+// shared by the SDK and the CLI.
 //
-// Functions such as [Register] and [Discover] return a [Call]. [Do] sends the call to one node
-// after the other until one responds, and [Retry] repeats this until a deadline. Writes go to the
-// leader first and carry an idempotency key, so a retried write is applied only once. [Watch] and
-// [Watcher] read the event stream and continue it on another node.
+// Functions such as [Register] and [Discover] build a [Call]. [Do] sends the call to each node in
+// turn until one responds, and [Retry] repeats this until a deadline. Writes are sent to the leader
+// first and carry an idempotency key, so a retried write is applied only once. [Watch] and
+// [Watcher] read the event stream and resume it on another node after a failure.
 //
-// No call waits long for one unresponsive node: hedge.go has the rules for hedged tries,
-// ready_node.go covers the calls that can't be hedged, and watch_probe.go covers watches.
+// A single unresponsive node never stalls a call for long. See hedge.go for hedged tries,
+// ready_node.go for calls that cannot be hedged, and watch_probe.go for watches.
 //
-// A client with a session never reads older data than it has already seen, on any node. The client
-// caches nothing, and only dials and overtaken tries outlive their call. The caller runs
-// [KeepEndpointsFresh] to update the list of nodes.
+// A client with a session has monotonic reads: it never sees data older than what it has already
+// seen, regardless of the node. The client does not cache responses. The only work that can outlive
+// a call is a pending dial or a try that lost to a faster one. Callers run [KeepEndpointsFresh] to
+// keep the list of nodes up to date.
 //
-// The SDK is public, so this package must not import Raft, bbolt or memberlist.
+// Because the public SDK depends on this package, it must not import Raft, bbolt or memberlist.
 package apiclient

@@ -110,9 +110,9 @@ func newTooLargeError(data []byte, limit int) error {
 
 func (e *TooLargeError) Error() string {
 	if e.Service == "" {
-		return fmt.Sprintf("the response is %v: it has more than %d MiB", ErrTooLarge, e.Limit>>20)
+		return fmt.Sprintf("response is %v (over %d MiB)", ErrTooLarge, e.Limit>>20)
 	}
-	return fmt.Sprintf("service %q is %v: it has more than %d MiB; register fewer instances, or less metadata",
+	return fmt.Sprintf("service %q is %v (over %d MiB); reduce the number of instances or their metadata",
 		e.Service, ErrTooLarge, e.Limit>>20)
 }
 

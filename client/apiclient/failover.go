@@ -84,7 +84,7 @@ type nodeTry struct {
 }
 
 // errOvertaken ends the other tries of a call that has succeeded.
-var errOvertaken = fmt.Errorf("another node was faster: %w", context.Canceled)
+var errOvertaken = fmt.Errorf("another node responded first: %w", context.Canceled)
 
 type tryFunc func(context.Context, *endpoint) (untypedResponse, error)
 

@@ -24,7 +24,7 @@ func LocalAddress(
 	}
 	nodes, err := advertised(ctx)
 	if err != nil {
-		return "", fmt.Errorf("ask for the addresses of the nodes: %w", err)
+		return "", fmt.Errorf("fetch node addresses: %w", err)
 	}
 	if local, err = sourceAddress(ctx, nodes); err != nil {
 		return "", err
@@ -52,7 +52,7 @@ func sourceAddress(ctx context.Context, nodes []string) (loopback netip.Addr, fa
 		}
 		switch local, err := routeToNode(ctx, node); {
 		case err != nil:
-			failure = fmt.Errorf("find the local address for connections to %s: %w", node, err)
+			failure = fmt.Errorf("determine local address used to reach %s: %w", node, err)
 		case local.IsLoopback():
 			loopback = local
 		default:
@@ -60,7 +60,7 @@ func sourceAddress(ctx context.Context, nodes []string) (loopback netip.Addr, fa
 		}
 	}
 	if failure == nil && !loopback.IsValid() {
-		failure = errors.New("the node has not joined a cluster yet")
+		failure = errors.New("node has not joined a cluster yet")
 	}
 	return loopback, failure
 }

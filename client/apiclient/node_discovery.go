@@ -36,7 +36,7 @@ func refreshEndpoints(ctx context.Context, c *Client) error {
 	}
 	cluster := result.Body.(api.ClusterAddresses)
 	if cluster.ID == "" {
-		return errors.New("the node has not joined a cluster")
+		return errors.New("node has not joined a cluster")
 	}
 	var addresses []string
 	for _, node := range cluster.Nodes {

@@ -75,7 +75,7 @@ func (o *outageLog) warn(ctx context.Context, err error, awaited recovery) {
 	}
 	o.mu.Unlock()
 	if isDue {
-		o.log.WarnContext(ctx, "the registry is unavailable", "error", err)
+		o.log.WarnContext(ctx, "registry is unavailable", "error", err)
 	}
 }
 
@@ -88,6 +88,6 @@ func (o *outageLog) recordRecovery(ctx context.Context, sign recovery) {
 	}
 	o.mu.Unlock()
 	if hasEnded {
-		o.log.InfoContext(ctx, "the registry is available again")
+		o.log.InfoContext(ctx, "registry is available again")
 	}
 }

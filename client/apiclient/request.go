@@ -144,7 +144,7 @@ func (r request) encodeBody() ([]byte, error) {
 	}
 	b, err := api.Encode(r.body)
 	if err != nil {
-		return nil, fmt.Errorf("encode the request: %w", err)
+		return nil, fmt.Errorf("encode request: %w", err)
 	}
 	return b, nil
 }
@@ -280,7 +280,7 @@ func exchange(ctx context.Context, c *Client, node *url.URL, call request) (unty
 			err = fmt.Errorf("unexpected content: %.80q", data)
 		}
 		if err != nil {
-			err = fmt.Errorf("%s sent an invalid response; is it a Muster node? %w", node, err)
+			err = fmt.Errorf("invalid response from %s (is it a Muster node?): %w", node, err)
 			return withUnknownOutcome(call, err)
 		}
 		response.Body = body
@@ -309,17 +309,17 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 	}
 	switch response.StatusCode {
 	case http.StatusRequestEntityTooLarge:
-		const advice = "raise its limit (client_max_body_size in nginx), or use the address of a node"
-		detail := fmt.Sprintf("a proxy at %s refused the body with HTTP 413; %s", node, advice)
+		const advice = "raise the proxy's limit (client_max_body_size in nginx) or connect directly to a node"
+		detail := fmt.Sprintf("proxy at %s rejected the request body as too large (HTTP 413); %s", node, advice)
 		problem = api.NewProblem(api.CodeTooLarge, detail)
 		problem.Outcome = api.NotApplied
 		return problem
 	case http.StatusBadGateway, http.StatusGatewayTimeout:
-		return fmt.Errorf("a proxy at %s got no response from a node (HTTP %d); "+
-			"check the nodes, and the time limit of the proxy: %w",
+		return fmt.Errorf("proxy at %s received no response from an upstream node (HTTP %d); "+
+			"check the nodes and the proxy's timeout: %w",
 			node, response.StatusCode, problem)
 	}
-	return fmt.Errorf("%s responded with HTTP %d, but not like a Muster node; is it one? %w",
+	return fmt.Errorf("unexpected response from %s (HTTP %d; is it a Muster node?): %w",
 		node, response.StatusCode, problem)
 }
 
@@ -353,7 +353,7 @@ func rootCause(ctx context.Context, err error) error {
 		return fault.ErrTimeout
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("the connection was closed")
+		return errors.New("connection closed unexpectedly")
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok {
 		return errno

@@ -111,7 +111,7 @@ func TestRedirectsAreNotFollowed(t *testing.T) {
 			errs["confirmation"] = Acknowledge(t.Context(), alone, proxy.url, "w1", 7)
 			for what, err := range errs {
 				if err == nil || !strings.Contains(err.Error(), fmt.Sprint(status)) ||
-					!strings.Contains(err.Error(), "is it one?") {
+					!strings.Contains(err.Error(), "is it a Muster node?") {
 					t.Errorf("%s: %v, want an error that asks whether this is a Muster node", what, err)
 				}
 			}

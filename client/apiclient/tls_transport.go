@@ -115,7 +115,7 @@ func (t *tlsTransport) verifyingIdentity(byName *tls.Config) *tls.Config {
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		cluster := t.credentials.clusterName.Load()
 		if cluster == nil {
-			return errors.New("it can't be verified, because no configured address has shown the certificate of a node")
+			return errors.New("cannot verify discovered node: no configured address has presented a node certificate")
 		}
 		if err := auth.VerifyNode(s.PeerCertificates, byName.RootCAs, *cluster); err != nil {
 			return &tls.CertificateVerificationError{Err: err}
@@ -155,31 +155,31 @@ func (e *TLSError) Error() string { return e.Err.Error() + "; " + e.Advice }
 func (e *TLSError) Unwrap() error { return e.Err }
 
 func newPlainHTTPError() *TLSError {
-	const advice = "use https://, and give the ca.crt of the cluster"
-	return &TLSError{Err: errors.New("the node requires TLS"), Advice: advice, needsCA: true}
+	const advice = "use https:// and specify the cluster's ca.crt"
+	return &TLSError{Err: errors.New("node requires TLS"), Advice: advice, needsCA: true}
 }
 
 // explainTLS returns a [TLSError] for the usual errors of TLS, and otherwise the error itself.
 func explainTLS(err error) error {
 	switch alert, _ := errors.AsType[*net.OpError](err); {
 	case is[x509.UnknownAuthorityError](err):
-		return &TLSError{Err: err, Advice: "give the ca.crt of the cluster", needsCA: true}
+		return &TLSError{Err: err, Advice: "specify the cluster's ca.crt", needsCA: true}
 	case is[x509.HostnameError](err):
 		return &TLSError{
 			Err:    err,
-			Advice: "use a name that the certificate has, or add this one with 'muster tls issue'",
+			Advice: "connect using a name listed in the certificate, or add this name with 'muster tls issue'",
 		}
 	case is[x509.CertificateInvalidError](err):
 		return &TLSError{
 			Err:    err,
-			Advice: "renew the node's certificate with 'muster tls issue', or correct the clock of this machine",
+			Advice: "renew the node's certificate with 'muster tls issue', or check this machine's clock",
 		}
 	case errors.Is(err, http.ErrSchemeMismatch):
-		return &TLSError{Err: err, Advice: "the node does not use TLS, so use http://"}
+		return &TLSError{Err: err, Advice: "the node does not have TLS enabled, so use http://"}
 	case alert != nil && alert.Op == "remote error":
-		return &TLSError{Err: err, Advice: "the node may not trust the CA of this client's certificate"}
+		return &TLSError{Err: err, Advice: "the node may not trust the CA that issued this client's certificate"}
 	case auth.IsTLSError(err):
-		return &TLSError{Err: err, Advice: "check the certificate of the node"}
+		return &TLSError{Err: err, Advice: "check the node's certificate"}
 	default:
 		return err
 	}
@@ -199,5 +199,5 @@ func (c *Client) nameProxy(r *http.Request, err error) error {
 		return err
 	}
 	// The URL of the proxy may contain a password.
-	return fmt.Errorf("through the proxy %s (see HTTP_PROXY, HTTPS_PROXY and NO_PROXY): %w", proxy.Host, err)
+	return fmt.Errorf("request via proxy %s (see HTTP_PROXY, HTTPS_PROXY and NO_PROXY): %w", proxy.Host, err)
 }

@@ -84,7 +84,7 @@ func TestDiscoveredAddressesAreVerifiedByIdentity(t *testing.T) {
 func TestTokenStaysOnThisMachineWithoutTLS(t *testing.T) {
 	credentials := Credentials{Token: "secret"}
 	_, err := NewWith(Options{Addresses: []string{"127.0.0.1:7300", "muster.internal:7300"}, Credentials: credentials})
-	if err == nil || !strings.Contains(err.Error(), "http://muster.internal:7300 without encryption") {
+	if err == nil || !strings.Contains(err.Error(), "http://muster.internal:7300 in plaintext") {
 		t.Errorf("got %v, want a refusal of the second address", err)
 	}
 	c := clientWith(t, Options{Addresses: []string{"localhost:7300"}, Credentials: credentials})
@@ -140,7 +140,7 @@ func TestErrorsNameTheProxy(t *testing.T) {
 
 func TestEveryRefusedCertificateHasAdvice(t *testing.T) {
 	for want, cause := range map[string]error{
-		"renew": x509.CertificateInvalidError{Reason: x509.Expired}, "check the certificate": errors.New("role"),
+		"renew": x509.CertificateInvalidError{Reason: x509.Expired}, "check the node's": errors.New("role"),
 	} {
 		got, ok := errors.AsType[*TLSError](explainTLS(&tls.CertificateVerificationError{Err: cause}))
 		if !ok || !strings.Contains(got.Advice, want) {

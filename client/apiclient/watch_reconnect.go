@@ -204,7 +204,7 @@ func (w *Watcher) otherNodes() []*endpoint {
 }
 
 // errStopped ends a watch whose consumer has stopped the iteration.
-var errStopped = errors.New("the consumer stopped")
+var errStopped = errors.New("watch stopped by consumer")
 
 // Watch yields events until ctx ends. If a node fails, it calls interrupted and continues on
 // another node after the last event with an id. Events without an id may be repeated; applying them
@@ -359,9 +359,9 @@ func (w *Watcher) read(ctx context.Context, onOpen func()) (opened bool, err err
 			idle.reset(watchIdleTimeout)
 		}
 		if err := lines.Err(); err != nil {
-			return fmt.Errorf("the watch on %s failed: %w", node, rootCause(ctx, err))
+			return fmt.Errorf("watch on %s failed: %w", node, rootCause(ctx, err))
 		}
-		return fmt.Errorf("%s ended the watch", node)
+		return fmt.Errorf("%s closed the watch stream", node)
 	})
 	return opened, err
 }
@@ -370,7 +370,7 @@ func (w *Watcher) handleLine(ctx context.Context, line []byte) error {
 	concurrent.Notify(w.Client.refresher.used)
 	var e api.Event
 	if err := json.Unmarshal(line, &e); err != nil || e.Event == "" {
-		return fmt.Errorf("%s sent an invalid event; is it a Muster node? %.80q", w.Node(), line)
+		return fmt.Errorf("invalid event from %s (is it a Muster node?): %.80q", w.Node(), line)
 	}
 	// The session may have switched to another cluster since the watch started.
 	if expected, _ := w.Client.LastSeen(); w.Cluster != "" && w.Cluster != expected {
@@ -426,7 +426,7 @@ func (w *Watcher) checkAge(ctx context.Context, e api.Event) error {
 	}
 	_, err := Do(ctx, w.Client, w.Request.probe(MaxWatchAge/2))
 	if err == nil || errors.Is(err, registry.ErrServiceNotFound) {
-		return errors.New("another node has a newer state")
+		return errors.New("node is stale and another node has newer data")
 	}
 	return nil
 }

@@ -155,7 +155,7 @@ func TestWatchContinuesOnTheNextNodeAfterTheLastID(t *testing.T) {
 		t.Errorf("asked (-want +got):\n%s", diff)
 	}
 	if len(f.lost) != 2 || f.lost[0].Next != "http://n2" || !strings.Contains(f.lost[0].Err.Error(), "n1") ||
-		!strings.Contains(f.lost[1].Err.Error(), "ended the watch") {
+		!strings.Contains(f.lost[1].Err.Error(), "closed the watch") {
 		t.Errorf("interruptions %+v, want two, with their nodes and reasons", f.lost)
 	}
 }

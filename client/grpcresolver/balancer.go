@@ -86,7 +86,7 @@ type connState struct {
 func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
 	state, ok := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
 	if !ok {
-		return fmt.Errorf("balancer %q needs the resolver of package grpcresolver: %w",
+		return fmt.Errorf("balancer %q requires the resolver from package grpcresolver: %w",
 			balancerName, balancer.ErrBadResolverState)
 	}
 	s.ResolverState.Endpoints = state.endpoints // With HTTPS_PROXY, gRPC has replaced them with the proxy.

@@ -40,36 +40,38 @@ func withCallOption(ctx context.Context, set func(*callOptions)) context.Context
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
-// WithKey returns a context whose calls have a key, for example a user ID. With the strategy
-// "rendezvous", calls with the same key go to the same instance. If the policy of the service has a
-// split, they go to the same version with any strategy.
+// WithKey returns a copy of ctx that carries an affinity key, such as a user ID. With the
+// "rendezvous" strategy, calls with the same key go to the same instance. If the service's policy
+// has a traffic split, they go to the same version regardless of the strategy.
 func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
 
-// WithZone returns a context whose calls prefer a zone, in place of that of [lb.WithZone].
-// To exclude the other zones, use [WithFilter].
+// WithZone returns a copy of ctx that makes calls prefer the given zone, overriding [lb.WithZone].
+// To exclude other zones entirely, use [WithFilter].
 func WithZone(ctx context.Context, zone string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.zone = zone })
 }
 
-// WithFilter returns a context whose calls go only to instances that match an expression, such as
-// `"canary" in tags`. It replaces the filter of ctx, and applies in addition to [lb.WithFilter].
-// Calls fail with the code Unavailable if no healthy instance matches, and with Internal if the
-// expression is invalid. The balancer keeps state for each expression, so use only a few.
+// WithFilter returns a copy of ctx that restricts calls to instances that match an expression, such
+// as `"canary" in tags`. The expression replaces any filter already in ctx and applies in addition
+// to [lb.WithFilter]. Calls fail with code Unavailable if no healthy instance matches, and with
+// code Internal if the expression is invalid. The balancer keeps state for each distinct
+// expression, so use only a small number of them.
 func WithFilter(ctx context.Context, expression string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.filter = expression })
 }
 
-// WithStream returns a context whose calls wait for events, such as long polls. Like streams, they
-// are not measured, and they are no load for other calls.
+// WithStream returns a copy of ctx that marks calls as long-lived, such as long polls. As with
+// streaming RPCs, their latency is not measured, and they do not count as load when other calls are
+// balanced.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
 
-// Instance returns a call option that stores the instance of the last try in i. Read i after the
-// call has ended, as with [grpc.Peer], and do not change its tags and metadata. The option needs
-// the interceptors of this package.
+// Instance returns a call option that stores in i the instance picked for the last try. As with
+// [grpc.Peer], read i only after the call has completed. The instance's tags and metadata must not
+// be modified. This option requires the interceptors from this package.
 func Instance(i *registry.Instance) grpc.CallOption { return instanceOption{instance: i} }
 
 type instanceOption struct {
@@ -95,9 +97,9 @@ func forCall(ctx context.Context, stream bool, report *callReport, opts []grpc.C
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
-// UnaryInterceptor lets the retries of a call use other instances, if there are any. gRPC does not
-// tell balancers which tries belong to the same call. Use it with
-// [google.golang.org/grpc.WithChainUnaryInterceptor].
+// UnaryInterceptor steers the retries of a unary call to instances that have not been tried yet, if
+// there are any. It is needed because gRPC does not tell balancers which tries belong to the same
+// call. Install it with [google.golang.org/grpc.WithChainUnaryInterceptor].
 func UnaryInterceptor(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
@@ -111,7 +113,7 @@ func UnaryInterceptor(
 	return err
 }
 
-// StreamInterceptor is like [UnaryInterceptor], but for streams.
+// StreamInterceptor is like [UnaryInterceptor], but for streaming calls.
 func StreamInterceptor(
 	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
 	opts ...grpc.CallOption,

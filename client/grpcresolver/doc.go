@@ -1,22 +1,21 @@
-// Package grpcresolver connects gRPC clients to services by name. The target muster:///payments is
-// the service payments. A port in the target has no effect, because the registry knows the port of
-// each instance.
+// Package grpcresolver connects gRPC clients to services by name. For example, the target
+// muster:///payments resolves to the payments service. Any port in the target is ignored, because
+// the registry supplies the port of each instance.
 //
-// The resolver watches a service and passes its healthy instances to gRPC, which keeps one
-// connection to each. The balancer chooses one of the ready connections for each call, with the
-// strategies of package lb. Both work with any [lb.Source], such as a client.Client.
+// The resolver watches a service and passes its healthy instances to gRPC, which maintains one
+// connection to each. For every call, the balancer picks one of the ready connections using a
+// strategy from package lb. Both work with any [lb.Source], such as a client.Client.
 //
-// The balancer reports instances without a ready connection to its [lb.Balancer] as unhealthy.
-// So calls use only ready connections, but the measurements of an instance are kept while it
-// reconnects.
+// The balancer marks instances that have no ready connection as unhealthy in its [lb.Balancer].
+// Calls therefore use only ready connections, while an instance's statistics survive a reconnect.
 //
 // # Guarantees
 //
-//   - When a watch of the source is asked for the next snapshot, no call chooses an instance that
-//     the last one removed. Running calls continue.
-//   - If the source fails, the last instances stay in use.
-//   - If most leases of a service expire together, its instances stay in use until a connection to
-//     them fails; see package lb.
+//   - By the time the resolver asks its source for the next snapshot, new calls no longer pick
+//     instances that the previous snapshot removed. In-flight calls are not interrupted.
+//   - If the source fails, the last known instances remain in use.
+//   - If most of a service's leases expire at once, each instance remains in use until a connection
+//     to it fails; see package lb.
 //
-// Retries are configured in the service config of gRPC, see [WithServiceConfig].
+// Retries are configured in the gRPC service config; see [WithServiceConfig].
 package grpcresolver

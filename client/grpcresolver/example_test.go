@@ -17,8 +17,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// An application that calls a service by its name. Client and server are traced by otelgrpc's handlers: one span a
-// call, and the trace goes on in the server.
+// This example calls a gRPC service by name. The otelgrpc stats handlers record a span for each
+// call and propagate the trace from the client to the server.
 func Example() {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {
@@ -29,7 +29,7 @@ func Example() {
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
 
-	reg := registry.New() // or a client of a cluster: client.New(client.Config{...})
+	reg := registry.New() // In production, use a client.Client as the source instead.
 	port := listener.Addr().(*net.TCPAddr).Port
 	_, err = reg.Register(registry.Instance{Service: "payments", ID: "p1", Address: "127.0.0.1", Port: port})
 	if err != nil {

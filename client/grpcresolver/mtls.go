@@ -15,8 +15,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// CallerOf returns the service that has made a call, in the handler of a server that uses
-// client.Client.Listener. It returns "" for a caller without an identity, and for a health check.
+// CallerOf returns the name of the service that made the current call. Use it in the handlers of a
+// server that listens on client.Client.Listener. It returns "" for callers without an identity and
+// for health checks.
 func CallerOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		return mtls.CallerAt(p.LocalAddr)

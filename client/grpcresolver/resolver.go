@@ -31,7 +31,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Scheme is the scheme of targets, as in muster:///payments.
+// Scheme is the URI scheme of the targets that this resolver handles, as in muster:///payments.
 const Scheme = "muster"
 
 // balancerConfig selects the balancer in a service config.
@@ -57,29 +57,30 @@ func (o *options) newBalancer() (*lb.Balancer, error) {
 	return lb.New(o.strategy, nil, append(opts, o.balancing...)...)
 }
 
-// WithStrategy sets the load balancing strategy, one of [lb.Strategies]. The default is adaptive.
-// If nearly all calls are streams, use least-connections: the duration of streams is not measured.
+// WithStrategy sets the load balancing strategy, which must be one of [lb.Strategies]. The default
+// is "adaptive". If nearly all calls are streams, use "least-connections" instead, because the
+// latency of streams is not measured.
 func WithStrategy(name string) Option { return func(o *options) { o.strategy = name } }
 
-// WithServiceConfig sets the gRPC service config as JSON, for example with timeouts and a
-// retryPolicy. It must not contain loadBalancingConfig. gRPC ignores
-// [google.golang.org/grpc.WithDefaultServiceConfig] with this resolver.
+// WithServiceConfig sets the gRPC service config in JSON form, for example to configure timeouts or
+// a retryPolicy. The config must not contain loadBalancingConfig. Use this option instead of
+// [google.golang.org/grpc.WithDefaultServiceConfig], which gRPC ignores with this resolver.
 func WithServiceConfig(json string) Option { return func(o *options) { o.serviceConfig = json } }
 
-// WithBalancer adds options of [lb.New], for example for filters or zones. By default each instance
-// has a circuit breaker with [breaker.DefaultConfig].
+// WithBalancer passes options to [lb.New], for example to configure filters or zones. By default,
+// each instance has a circuit breaker configured with [breaker.DefaultConfig].
 func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// DialOptions returns the options for [grpc.NewClient], except for credentials: the resolver of
-// [New], both interceptors, and keepalive. Its errors are those of New. Of these, only keepalive
-// affects targets with other schemes. Put your own options last: these replace an earlier
-// [grpc.WithDefaultServiceConfig].
+// DialOptions returns the options to pass to [grpc.NewClient]: the resolver from [New], both
+// interceptors, and keepalive settings. Credentials are not included. It returns the same errors as
+// New. Only the keepalive settings affect targets with other schemes. Append your own options after
+// these, because they override any earlier [grpc.WithDefaultServiceConfig].
 //
-// On Linux, keepalive closes a connection whose data is not acknowledged within 15 s. Pings are
-// sent only every 5 min, because gRPC servers by default disconnect clients that send more. Append
-// [grpc.WithKeepaliveParams] to change that.
+// On Linux, the keepalive settings close a connection if sent data goes unacknowledged for 15
+// seconds. Pings are sent only every 5 minutes, because by default gRPC servers disconnect clients
+// that ping more often. Append [grpc.WithKeepaliveParams] to override these settings.
 func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 	r, err := New(source, opts...)
 	if err != nil {
@@ -110,11 +111,12 @@ func (b *builder) explainDeadline(
 	return err
 }
 
-// New returns a resolver for [google.golang.org/grpc.WithResolvers]. Invalid options return an
-// error that matches [lb.ErrInvalid]. Do not close the source before the connections.
+// New returns a resolver builder for use with [google.golang.org/grpc.WithResolvers]. If an option
+// is invalid, the error matches [lb.ErrInvalid]. The source must stay open until all connections
+// that use it are closed.
 //
-// Connections to instances do not use the proxy of HTTPS_PROXY.
-// With [grpc.WithDisableServiceConfig], all calls fail: use [DialOptions] then.
+// Connections to instances ignore HTTPS_PROXY. If you use [grpc.WithDisableServiceConfig], use
+// [DialOptions] instead of New; otherwise all calls fail.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: lb.Strategies()[0]}
 	o.counter = source.CallCounter()
@@ -133,11 +135,11 @@ func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 		}
 	}
 	if config == nil {
-		return nil, fmt.Errorf("%w: WithServiceConfig: use a JSON object, not null", lb.ErrInvalid)
+		return nil, fmt.Errorf("%w: WithServiceConfig: config must be a JSON object, not null", lb.ErrInvalid)
 	}
 	for field := range config {
 		if strings.EqualFold(field, "loadBalancingConfig") || strings.EqualFold(field, "loadBalancingPolicy") {
-			return nil, fmt.Errorf("%w: WithServiceConfig: %s is set: use WithStrategy", lb.ErrInvalid, field)
+			return nil, fmt.Errorf("%w: WithServiceConfig: %s is not allowed; use WithStrategy", lb.ErrInvalid, field)
 		}
 	}
 	config["loadBalancingConfig"] = json.RawMessage(balancerConfig)
@@ -163,12 +165,12 @@ func (b *builder) Build(
 	target resolver.Target, cc resolver.ClientConn, o resolver.BuildOptions,
 ) (resolver.Resolver, error) {
 	if o.DisableServiceConfig && !b.balancerIsDefault { // gRPC would send all calls to one instance.
-		return nil, errors.New("grpc.WithDisableServiceConfig turns off the muster balancer: " +
-			"remove the option, or use grpcresolver.DialOptions")
+		return nil, errors.New("grpc.WithDisableServiceConfig disables the muster balancer; " +
+			"remove the option or use grpcresolver.DialOptions")
 	}
 	service := registry.FoldName(withoutPort(target.Endpoint()))
 	if target.URL.Host != "" || target.URL.RawQuery != "" || !registry.ValidName(service) {
-		return nil, fmt.Errorf("invalid target %q: use %s:///SERVICE, without host and query",
+		return nil, fmt.Errorf("invalid target %q: must have the form %s:///SERVICE, with no host or query",
 			target.URL.String(), Scheme)
 	}
 	config := cc.ParseServiceConfig(b.serviceConfig)
@@ -232,7 +234,7 @@ func (r *serviceResolver) run(ctx context.Context) {
 				r.mu.Unlock()
 				r.update()
 			case !known && ctx.Err() == nil: // Later, the last instances stay in use.
-				r.cc.ReportError(fmt.Errorf("the instances of service %q are not known yet: %w", r.service, err))
+				r.cc.ReportError(fmt.Errorf("failed to resolve service %q: %w", r.service, err))
 			}
 		}
 		concurrent.Sleep(ctx, restartDelay)

@@ -65,7 +65,7 @@ func TestSourceErrorsKeepTheInstances(t *testing.T) {
 	source, conn, client := connectManually(t)
 	down := errors.New("registry is down")
 	source.send(down)
-	checkUnavailable(t, client, "payments", "not known yet", "registry is down")
+	checkUnavailable(t, client, "payments", "failed to resolve", "registry is down")
 	source.send(nil, a)
 	waitForServers(t, client, a)
 	source.send(down)
@@ -126,7 +126,7 @@ func TestInvalidTargets(t *testing.T) {
 			_, err = call(t.Context(), healthpb.NewHealthClient(conn))
 			_ = conn.Close()
 		}
-		if err == nil || !strings.Contains(err.Error(), "use muster:///SERVICE, without host and query") {
+		if err == nil || !strings.Contains(err.Error(), "must have the form muster:///SERVICE") {
 			t.Errorf("%s: %v, want a hint at the form of targets", target, err)
 		}
 	}

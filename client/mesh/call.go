@@ -202,7 +202,7 @@ func (c *call) claimRetry(last *try) bool {
 	case !c.body.takeBack():
 		return false
 	case !c.spendBudget():
-		c.notRetried = errors.New("the retry budget is exhausted")
+		c.notRetried = errors.New("retry budget exhausted")
 		return false
 	}
 	c.retries.Add(1)
@@ -340,7 +340,7 @@ func (t *try) rank() int {
 func (c *call) errorOf(t *try) error {
 	err := c.explain(t.outcome.AsError())
 	if c.mayNeedIdentity(t) {
-		err = fmt.Errorf("%w (the instance may accept only mutual TLS, and this caller has no identity)", err)
+		err = fmt.Errorf("%w (the instance may require mTLS, but this caller has no identity)", err)
 	}
 	if !errors.Is(err, breaker.ErrOpen) { // The errors of the balancer already say if the cache is old.
 		err = lb.AddCacheError(err, c.transport.source, c.service.name)
@@ -359,7 +359,7 @@ func (c *call) explain(err error) error {
 	if cause := context.Cause(c.ctx); cause != nil {
 		namesCause := errors.Is(err, cause) || errors.Is(err, c.ctx.Err())
 		if !namesCause {
-			err = fmt.Errorf("%w, after a try failed: %w", cause, err)
+			err = fmt.Errorf("%w; last try failed: %w", cause, err)
 		}
 	}
 	if c.notRetried != nil {

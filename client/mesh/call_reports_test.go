@@ -70,10 +70,10 @@ func TestReportedResults(t *testing.T) {
 			handler: afterHeaders(abort), want: "1 of 1 failed, 1 broken, p1: incomplete response",
 		},
 		"body stalls": {
-			handler: afterHeaders(hang, "10"), want: "1 of 1 failed, 1 timeout, p1: timeout during the response",
+			handler: afterHeaders(hang, "10"), want: "1 of 1 failed, 1 timeout, p1: timeout while reading the response",
 		},
 		"chunked body stalls": {
-			handler: afterHeaders(hang), want: "1 of 1 failed, 1 timeout, p1: timeout during the response",
+			handler: afterHeaders(hang), want: "1 of 1 failed, 1 timeout, p1: timeout while reading the response",
 		},
 		"stream breaks off": {
 			handler: afterHeaders(abort), proxy: true, want: "1 of 1 failed, 1 broken, p1: incomplete response",

@@ -1,38 +1,39 @@
-// Package mesh makes HTTP calls by service name. A request to http://payments/charge goes to a
-// healthy instance of the service payments.
+// Package mesh makes HTTP calls by service name. For example, a request to http://payments/charge
+// is sent to a healthy instance of the payments service.
 //
-// [Transport] is an [net/http.RoundTripper]. It chooses an instance with package lb, retries on
-// other instances, and records traces and metrics. [Handler] is the server side: it records traces
-// and metrics, too. [Dialer] opens TCP connections for other protocols. If the source has an
-// identity, calls to instances with an identity use mutual TLS.
+// [Transport] is a [net/http.RoundTripper] that picks an instance using package lb, retries failed
+// requests on other instances, and records traces and metrics. [Handler] records traces and metrics
+// on the server side. [Dialer] opens TCP connections for other protocols. Calls use mTLS when both
+// the source (usually a client.Client) and the instance have an identity.
 //
-// The URL keeps the name of the service, and only the connection goes to the address of the
-// instance. So the Host header, the TLS server name, cookies and telemetry do not depend on the
+// The request URL keeps the service name; the instance's address is used only for dialing. As a
+// result, the Host header, the TLS server name, cookies and telemetry are the same for every
 // instance.
 //
 // # Guarantees
 //
-//   - With the default options, a call that net/http alone would complete against a working
-//     instance gets the same response. The exception is a service whose connections have timed out:
-//     each instance gets one call at a time until it has accepted a connection.
-//   - A request that an instance may have received is sent again only if its method is idempotent,
-//     or if the caller or the policy of the service allows it. By default, it is sent again at
-//     most once. A request that was not sent can go to another instance, whatever its method.
+//   - With the default options, any call that plain net/http would complete against a working
+//     instance receives the same response. The exception is a service whose connections have been
+//     timing out: each of its instances is limited to one call at a time until it accepts a
+//     connection.
+//   - A request that may have reached an instance is retried only if its method is idempotent, or
+//     if the caller or the service's policy allows it. By default, it is retried at most once. A
+//     request that was never sent can be retried on another instance regardless of its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.
-//   - If the canary of a rollout responds to a GET or HEAD with status 500, only the baseline gets
-//     the retry.
-//   - The retries and hedges of a service stay within its budget, except for a request that is
-//     sent again because a reused connection was closed.
-//   - If a retry is not possible or has no response, the caller gets the last response. It gets an
-//     error only if there was no response at all.
-//   - A call is a load for its instance until the response headers arrive. The instance also counts
-//     as failing if the body breaks off.
+//   - If a rollout's canary responds to a GET or HEAD request with status 500, the request is
+//     retried only on the baseline.
+//   - Retries and hedged requests stay within the service's retry budget. Resending a request
+//     because a reused connection was closed does not count against the budget.
+//   - If a retry is not possible or receives no response, the caller receives the last response. An
+//     error is returned only if no try received a response.
+//   - A call counts toward the load of its instance until the response headers arrive. A truncated
+//     response body also counts as a failure of the instance.
 //
-// The package does not follow redirects or keep cookies; that is the task of [net/http.Client].
+// This package does not follow redirects or store cookies; [net/http.Client] does that.
 //
 // # Reading the code
 //
-// transport.go finds the service. call.go makes tries, and decides when a request is sent again.
-// try.go has the three steps of a try: get a connection, send the request, receive the response.
-// slow_connect.go and hedge.go add a try beside one that is slow.
+// transport.go resolves the service. call.go runs the tries and decides when to retry. try.go
+// implements the three steps of a try: getting a connection, sending the request, and receiving the
+// response. slow_connect.go and hedge.go start a parallel try when one is slow.
 package mesh

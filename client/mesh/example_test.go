@@ -15,7 +15,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// A call by service name. The source is usually a client.Client. Here it is an in-memory registry.
+// This example calls a service by name. It uses an in-memory registry as the source; a real
+// application would use a client.Client.
 func Example() {
 	server := httptest.NewServer(mesh.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintf(w, "%s charged by %s", r.URL.Query().Get("amount"), r.Host)
@@ -45,7 +46,8 @@ func Example() {
 	// Output: 10 charged by payments
 }
 
-// A POST that may be retried like a GET.
+// This example marks a POST request as safe to retry. The call fails here because the registry is
+// empty.
 func ExampleRetryable() {
 	transport := mesh.NewTransport(lb.Local(registry.New()), mesh.WithRetries(2))
 	defer transport.Close()
@@ -59,8 +61,9 @@ func ExampleRetryable() {
 	// Output: mesh: service payments: service not found: "payments"
 }
 
-// A connection to a service that does not speak HTTP. Libraries take DialContext as a function: go-redis as
-// Options.Dialer, gorilla/websocket as Dialer.NetDialContext.
+// This example connects to a service that does not speak HTTP. Many libraries accept DialContext as
+// a custom dial function, such as Options.Dialer in go-redis and Dialer.NetDialContext in
+// gorilla/websocket.
 func ExampleDialer() {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -81,12 +84,12 @@ func ExampleDialer() {
 		log.Fatal(err)
 	}
 
-	dialer, err := mesh.NewDialer(lb.Local(reg)) // or a client of a cluster
+	dialer, err := mesh.NewDialer(lb.Local(reg)) // In production, pass a client.Client.
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer dialer.Close()
-	c, err := dialer.DialContext(context.Background(), "tcp", "sessions:6379") // The registry knows the port.
+	c, err := dialer.DialContext(context.Background(), "tcp", "sessions:6379") // The port is ignored.
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -8,11 +8,12 @@ import (
 	"github.com/musterhq/muster/client/outcome"
 )
 
-// Hedging sends a call to another instance if the first one is slow, and uses the first response
-// with a status below 400. A call is hedged only if it is idempotent, has no trailer, and has
-// either an empty body or GetBody. Hedged tries count against the retry budget.
+// Hedging configures hedged requests. If an instance is slow to respond, the request is also sent
+// to another instance, and the first response with a status below 400 wins. A request is hedged
+// only if it is idempotent, has no trailers, and either has an empty body or sets GetBody. Hedged
+// tries count against the retry budget.
 type Hedging struct {
-	// After is the time to wait for a response before each additional try.
+	// After is how long to wait for a response before starting each additional try.
 	After time.Duration
 
 	// Max is the maximum number of additional tries. The default is 1.

@@ -230,7 +230,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 		"exhausted budget": {"http://payments/", func(http.ResponseWriter, *http.Request) {
 			panic(http.ErrAbortHandler)
 		},
-			[]Option{noBreaker, WithBudget(Budget{Floor: -1, Share: -1})}, io.EOF, "retry budget is exhausted"},
+			[]Option{noBreaker, WithBudget(Budget{Floor: -1, Share: -1})}, io.EOF, "retry budget exhausted"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newTestService(t)

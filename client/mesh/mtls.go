@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/mtls"
 )
 
-// ErrRefused means that the access rules of the service do not allow this caller.
-// Nothing was sent, and no circuit breaker counts it.
+// ErrRefused indicates that the service's access rules deny this caller. The request was not sent,
+// and the denial does not count against any circuit breaker.
 var ErrRefused = mtls.ErrRefused
 
 // maxRefusedTries limits the tries of a call that is refused.

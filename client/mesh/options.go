@@ -59,76 +59,82 @@ func (o *options) validate() error {
 	h := o.hedging
 	switch {
 	case o.tryTimeout != nil && *o.tryTimeout < 0:
-		return fmt.Errorf("%w: WithTryTimeout: %v is negative: use 0 for no limit", ErrInvalid, *o.tryTimeout)
+		return fmt.Errorf("%w: WithTryTimeout: %v is negative; use 0 for no limit", ErrInvalid, *o.tryTimeout)
 	case h != nil && !h.isValid():
-		return fmt.Errorf("%w: WithHedging: %+v: After must be positive, and Max must not be negative", ErrInvalid, *h)
+		return fmt.Errorf("%w: WithHedging: %+v: After must be positive and Max must not be negative", ErrInvalid, *h)
 	}
 	return nil
 }
 
-// WithStrategy sets the load balancing strategy, one of lb.Strategies. The default is "adaptive".
+// WithStrategy sets the load balancing strategy, which must be one of [lb.Strategies]. The default
+// is "adaptive".
 func WithStrategy(name string) Option { return func(o *options) { o.strategy = name } }
 
-// WithBalancer adds options of package lb, for example for filters, zones, ejection or
-// another circuit breaker. By default, each instance has a circuit breaker with
-// breaker.DefaultConfig. lb.WithOnInstances has no effect.
+// WithBalancer passes options to the underlying [lb.Balancer], for example to configure filters,
+// zones, outlier ejection or circuit breaking. By default, each instance has a circuit breaker
+// configured with breaker.DefaultConfig. [lb.WithOnInstances] has no effect here.
 func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// WithOnChange sets a function that receives the events of the balancer. Do not use lb.WithOnChange
-// instead: it would disable the metrics about these events.
+// WithOnChange sets a callback for balancer events. Use it instead of [lb.WithOnChange], which
+// would disable the metrics for those events.
 func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChange = f } }
 
-// WithServices sets the function that returns the service of a URL.
-// If ok is false, the call goes to the base transport.
+// WithServices sets the function that maps a URL to a service name. If the function returns false,
+// the request is passed to the base transport.
 //
-// By default, a service is a host without a dot, such as payments, except for localhost and IP
-// addresses; or a host of the form NAME.service.muster. The port has no effect. A service with a
-// dot in its name needs this option, because TAG.NAME.service.muster means the instances of NAME
-// that have a tag, as in DNS. The tag also applies if the function returns NAME.
+// By default, a host is treated as a service if it has the form NAME.service.muster, or if it
+// contains no dots (such as payments) and is neither localhost nor an IP address. The port is
+// ignored. As in DNS, TAG.NAME.service.muster selects the instances of NAME that have the tag, so
+// this option is required to call a service whose name contains a dot. The tag is also honored when
+// a custom function returns NAME for such a host.
 func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
 
-// WithTryTimeout limits how long each try waits for the response headers. 0 means no limit. The
-// default is that of the service's policy, or else 0.
+// WithTryTimeout limits how long each try waits for the response headers. Zero means no limit. The
+// default comes from the service's policy; if the policy sets none, there is no limit.
 //
-// The time counts from the end of the request body. Before that, it limits how long the instance
-// may take to accept the connection or more of the body. Only the context of the call limits the
-// wait for the caller's own data.
+// The timeout starts once the request body has been sent. Before that, it limits how long the
+// instance may take to accept the connection or the next part of the body. Time spent waiting for
+// the caller to supply the body is limited only by the request context.
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
-// WithRetries limits how often a call is sent again. The default is once: the request itself may be
-// what crashes an instance, and in a chain of services, the retries of each multiply. Tries that were
-// not sent do not count. With 0, a call has only one try. The option wins over the policy of a service.
+// WithRetries sets the maximum number of retries per call, overriding the service's policy. Zero
+// limits each call to a single try. Tries that failed before the request was sent do not count
+// toward the limit.
+//
+// The default is 1. It is low because the request itself may be what crashes an instance, and
+// because retries multiply along a chain of services.
 func WithRetries(n int) Option { return func(o *options) { o.retries = new(max(0, n)) } }
 
-// WithBudget limits the retries and hedges of each service.
+// WithBudget sets the retry budget, which limits the retries and hedged requests to each service.
 func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
 
-// WithHedging sends slow calls to a second instance, if they may be sent more than once.
+// WithHedging enables hedging: a slow call is also sent to another instance, provided that it is
+// safe to send more than once.
 func WithHedging(h Hedging) Option { return func(o *options) { o.hedging = &h } }
 
-// WithBase sets the transport for hosts that are not services. The connections to instances have
-// its settings too, except for the proxy, and its limits for a host apply to each instance. For an
-// https URL, the certificate of an instance must be valid for the host in the URL, unless
-// base.TLSClientConfig has a ServerName.
+// WithBase sets the transport used for hosts that are not services. Connections to instances
+// inherit its settings, except for the proxy, and its per-host limits apply to each instance. For
+// https URLs, the instance's certificate must be valid for the host in the URL, unless
+// base.TLSClientConfig sets ServerName.
 //
-// Configure HTTP/2 with base.HTTP2. The settings of a transport of golang.org/x/net/http2 can't be
-// copied.
+// Configure HTTP/2 through base.HTTP2. Settings made through golang.org/x/net/http2 cannot be
+// inherited.
 func WithBase(base *http.Transport) Option { return func(o *options) { o.base = base } }
 
-// WithTracerProvider sets the provider for spans.
-// The default is the global provider of OpenTelemetry.
+// WithTracerProvider sets the provider used to create spans. The default is the global
+// OpenTelemetry provider.
 func WithTracerProvider(p trace.TracerProvider) Option { return func(o *options) { o.tracers = p } }
 
-// WithMeterProvider sets the provider for metrics.
-// The default is the global provider of OpenTelemetry.
+// WithMeterProvider sets the provider used to record metrics. The default is the global
+// OpenTelemetry provider.
 func WithMeterProvider(p metric.MeterProvider) Option { return func(o *options) { o.meters = p } }
 
-// WithPropagator sets how trace contexts are passed to servers. The default is the global
-// propagator of OpenTelemetry, or W3C trace context and baggage if there is none.
+// WithPropagator sets how trace context is propagated to servers. The default is the global
+// OpenTelemetry propagator, or W3C Trace Context and Baggage if none is configured.
 func WithPropagator(p propagation.TextMapPropagator) Option {
 	return func(o *options) { o.propagator = p }
 }
@@ -157,47 +163,50 @@ func withCallOption(ctx context.Context, set func(*callOptions)) context.Context
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
-// WithKey returns a context whose calls have a key, for example a user ID. With the strategy
-// "rendezvous", calls with the same key go to the same instance. If the policy of the service has a
-// split, they go to the same version with any strategy.
+// WithKey returns a copy of ctx that carries an affinity key, such as a user ID. With the
+// "rendezvous" strategy, calls with the same key go to the same instance. If the service's policy
+// has a traffic split, they go to the same version regardless of the strategy.
 func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
 
-// WithStream returns a context whose calls wait for events, such as long polls. They are not
-// measured, and they are no load for other calls. Server-sent events and upgraded connections need
-// no option.
+// WithStream returns a copy of ctx that marks calls as long-lived, such as long polls. Their
+// latency is not measured, and they do not count as load when other calls are balanced. Server-sent
+// events and upgraded connections are detected automatically.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
 
-// Retryable returns a context whose calls may be sent more than once, whatever their method.
+// Retryable returns a copy of ctx that marks calls as safe to send more than once, regardless of
+// their HTTP method.
 func Retryable(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.idempotent = true })
 }
 
-// NoRetry returns a context whose calls have only one try: they are neither retried nor hedged. As
-// in net/http, a GET is still sent once more if its connection turns out to be closed.
+// NoRetry returns a copy of ctx that disables retries and hedging, so that each call makes a single
+// try. As in net/http, a GET request is still resent once if its connection turns out to have been
+// closed.
 func NoRetry(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.noRetry = true })
 }
 
-// TryTimeout returns a context whose calls use d in place of [WithTryTimeout].
-// 0 or less means no limit.
+// TryTimeout returns a copy of ctx that overrides the [WithTryTimeout] setting with d. A zero or
+// negative value means no limit.
 func TryTimeout(ctx context.Context, d time.Duration) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.tryTimeout = &d })
 }
 
-// WithZone returns a context whose calls and dials prefer a zone, in place of that of
-// [lb.WithZone]. To exclude the other zones, use [WithFilter].
+// WithZone returns a copy of ctx that makes calls and dials prefer the given zone, overriding
+// [lb.WithZone]. To exclude other zones entirely, use [WithFilter].
 func WithZone(ctx context.Context, zone string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.zone = zone })
 }
 
-// WithFilter returns a context whose calls and dials go only to instances that match an expression,
-// such as `"canary" in tags`. It replaces the filter of ctx, and applies in addition to
-// [lb.WithFilter]. If no healthy instance matches, calls fail with registry.ErrNoHealthyInstances.
-// The balancer keeps state for each expression, so use only a few.
+// WithFilter returns a copy of ctx that restricts calls and dials to instances that match an
+// expression, such as `"canary" in tags`. The expression replaces any filter already in ctx and
+// applies in addition to [lb.WithFilter]. If no healthy instance matches, calls fail with
+// registry.ErrNoHealthyInstances. The balancer keeps state for each distinct expression, so use
+// only a small number of them.
 func WithFilter(ctx context.Context, expression string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.filter = expression })
 }

@@ -14,9 +14,9 @@ import (
 // This file applies the timeouts, retries and routes of a [registry.Policy].
 // Package lb applies its split.
 
-// ErrPolicyTimeout means that a call had no response within the timeout in the policy of its
-// service. It matches [context.DeadlineExceeded].
-var ErrPolicyTimeout = fmt.Errorf("no response within the timeout of the service's policy: %w",
+// ErrPolicyTimeout indicates that a call received no response within the timeout set by the
+// service's policy. It matches [context.DeadlineExceeded].
+var ErrPolicyTimeout = fmt.Errorf("no response within the timeout set by the service's policy: %w",
 	context.DeadlineExceeded)
 
 // defaultRetries is the default of [WithRetries].

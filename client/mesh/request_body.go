@@ -14,7 +14,7 @@ import (
 )
 
 // errBodyReturned is what a try reads if the call has taken the body back.
-var errBodyReturned = errors.New("mesh: another try uses the request body")
+var errBodyReturned = errors.New("mesh: request body is in use by another try")
 
 // maxSmallBody is the length up to which a body is copied. net/http recognizes a body in memory by
 // its type, and then sends it in one packet with the headers.
@@ -94,7 +94,7 @@ func copySmallBody(body io.ReadCloser, length int64) (io.ReadCloser, error) {
 func invalidBody(err error) error { return fmt.Errorf("%w: %w", pool.ErrInvalidRequest, err) }
 
 func wrongLength(declared int64) error {
-	return fmt.Errorf("the body does not have the %d bytes of ContentLength", declared)
+	return fmt.Errorf("body length does not match ContentLength (%d bytes)", declared)
 }
 
 // takeBack reports whether another try can have a body.

@@ -8,12 +8,12 @@ import (
 	"github.com/musterhq/muster/internal/window"
 )
 
-// Budget limits the retries and hedges of a service, so that they do not overload a service that
-// has problems. In each period of 10 s, it allows Share of the number of calls plus Floor for each
-// second.
+// Budget is a retry budget. It limits retries and hedged requests so that they do not overload a
+// service that is already struggling. Within a 10-second window, the budget allows Share retries
+// per call, plus Floor retries per second.
 type Budget struct {
-	Share float64 // default: 0.2; a negative value means 0
-	Floor float64 // default: 1; a negative value means 0
+	Share float64 // retries allowed per call; defaults to 0.2, and a negative value means 0
+	Floor float64 // additional retries allowed per second; defaults to 1, and a negative value means 0
 }
 
 // retryBudget is the state of a [Budget]. It is safe for concurrent use.

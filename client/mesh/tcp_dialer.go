@@ -20,12 +20,13 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Dialer opens TCP connections to services by name, for databases, WebSockets and everything else
-// that is not called with a [Transport]. It chooses the instance to which it has the fewest open
-// connections. An instance that can't be reached is avoided by a circuit breaker. The split of a
-// policy divides the connections. Its methods are safe for concurrent use.
+// Dialer opens TCP connections to services by name. Use it for databases, WebSockets and any other
+// traffic that does not go through a [Transport]. It picks the instance to which it has the fewest
+// open connections, and uses circuit breakers to avoid unreachable instances. If the service's
+// policy has a traffic split, the split applies to connections. A Dialer is safe for concurrent
+// use.
 type Dialer struct {
-	// Base opens the connections. Change it only before the first dial.
+	// Base is the underlying dialer. It must not be modified after the first dial.
 	Base net.Dialer
 
 	source   lb.Source
@@ -33,9 +34,10 @@ type Dialer struct {
 	counter  *traffic.Counter // nil unless the source reports calls
 }
 
-// NewDialer returns a dialer for the services of a source, which is usually a client.Client. The
-// options are those of package lb, for example for zones; an invalid one returns an error that
-// matches [lb.ErrInvalid]. The dialer starts to watch a service when the service is first dialed.
+// NewDialer returns a dialer that discovers instances through source, which is usually a
+// client.Client. The options configure the load balancer, for example to prefer a zone. If an
+// option is invalid, the error matches [lb.ErrInvalid]. The dialer starts watching a service the
+// first time it is dialed.
 func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	opts = append([]lb.Option{lb.WithBreaker(breaker.DefaultConfig())}, opts...)
 	b, err := lb.New("least-connections", source, opts...)
@@ -45,17 +47,17 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	return &Dialer{source: source, balancer: b, counter: source.CallCounter()}, nil
 }
 
-// DialContext connects to an address, which is a host with or without a port. [WithServices] tells
-// which hosts are services by default. The port of a service has no effect, because the registry
-// knows the port of each instance. Other hosts, and other networks than TCP, are dialed like with
-// [net.Dialer].
+// DialContext connects to address, which is a host with an optional port. Hosts are recognized as
+// services by the default rules described at [WithServices]. For a service, the port is ignored,
+// because the registry supplies the port of each instance. Other hosts and non-TCP networks are
+// dialed directly, as by [net.Dialer].
 //
-// If an instance can't be reached, DialContext tries the others. If it is slow, its dial continues
-// beside the next one. The errors are those of [Transport.RoundTrip].
+// If an instance is unreachable, DialContext tries the remaining instances. If a dial is slow, it
+// starts the next one in parallel. It returns the same errors as [Transport.RoundTrip].
 //
-// The connection to a service has all methods of a [net.TCPConn]. With mutual TLS, it has
-// CloseWrite and SetLinger. It counts as open until it is closed, even if the instance is removed
-// from the registry.
+// A plaintext connection to a service has all the methods of [net.TCPConn]; an mTLS connection
+// supports CloseWrite and SetLinger. For load balancing, a connection counts as open until it is
+// closed, even if the instance is removed from the registry.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -68,7 +70,7 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	return d.dialService(ctx, network, service, hostname.Tag(host))
 }
 
-// DialService is like [Dialer.DialContext], but takes the name of a service, which may have dots.
+// DialService is like [Dialer.DialContext], but takes a service name, which may contain dots.
 func (d *Dialer) DialService(ctx context.Context, service string) (net.Conn, error) {
 	return d.dialService(ctx, "tcp", registry.FoldName(service), "")
 }
@@ -231,7 +233,7 @@ func (d *Dialer) connect(ctx context.Context, network, service string, call *lb.
 
 func addressOf(i *registry.Instance) string { return net.JoinHostPort(i.Address, strconv.Itoa(i.Port)) }
 
-// Close stops watching the services. Later dials to services fail with [lb.ErrClosed]. Open
+// Close stops watching services. Subsequent dials to services fail with [lb.ErrClosed]. Existing
 // connections stay open.
 func (d *Dialer) Close() error { return d.balancer.Close() }
 

@@ -68,12 +68,12 @@ func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*
 	t := &telemetry{
 		tracer: o.tracers.Tracer(scope), propagator: o.propagator, onChange: o.onChange,
 		clientSpan: []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
-		picks:      counter("lb.picks", "{pick}", "Choices of an instance; failed ones have an error.type."),
-		rejected:   counter("breaker.rejected", "{pick}", "Picks that found only open circuit breakers."),
+		picks:      counter("lb.picks", "{pick}", "Number of load balancer picks; failures set error.type."),
+		rejected:   counter("breaker.rejected", "{pick}", "Number of picks rejected because all breakers were open."),
 		exhausted: counter("retry.budget.exhausted", "{try}",
-			"Retries and hedges that the budget did not allow."),
-		ejections:           counter("lb.ejections", "{ejection}", "Instances ejected as outliers."),
-		breakerStateChanges: counter("breaker.transitions", "{transition}", "New states of circuit breakers."),
+			"Number of retries and hedged requests denied by the retry budget."),
+		ejections:           counter("lb.ejections", "{ejection}", "Number of instances ejected as outliers."),
+		breakerStateChanges: counter("breaker.transitions", "{transition}", "Number of circuit breaker state changes."),
 	}
 	var err error
 	t.duration, err = meter.Float64Histogram("http.client.request.duration", metric.WithUnit("s"),
@@ -81,10 +81,10 @@ func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*
 		metric.WithExplicitBucketBoundaries(durationBuckets...))
 	errs = append(errs, err)
 	gauge, err := meter.Int64ObservableGauge("lb.endpoints", metric.WithUnit("{endpoint}"),
-		metric.WithDescription("Known instances by state."))
+		metric.WithDescription("Number of known instances, by state."))
 	errs = append(errs, err)
 	renewals, err := meter.Int64ObservableGauge("identity.renewal.failures", metric.WithUnit("{renewal}"),
-		metric.WithDescription("Renewals of the certificate that have failed in a row."))
+		metric.WithDescription("Number of consecutive failed certificate renewals."))
 	errs = append(errs, err)
 	registration, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
 		if id != nil {
@@ -347,8 +347,8 @@ func redactQuery(query string) string {
 	return strings.Join(parameters, "&")
 }
 
-// Handler returns a handler that continues the trace of the client and records metrics with
-// otelhttp. Only the options about telemetry have an effect.
+// Handler wraps h in a handler that continues the caller's trace and records metrics using
+// otelhttp. Options that are unrelated to telemetry are ignored.
 func Handler(h http.Handler, opts ...Option) http.Handler {
 	o := newOptions(opts)
 	described := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

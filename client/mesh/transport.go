@@ -14,22 +14,23 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The errors of this package. Calls also return the errors of packages lb and registry.
+// These errors are returned by this package. Calls can also return errors from packages lb and
+// registry.
 var (
-	// ErrClosed means that the transport is closed.
+	// ErrClosed is returned by calls made after [Transport.Close].
 	ErrClosed = errors.New("mesh: transport is closed")
 
-	// ErrInvalid means that an option of [New] is invalid.
+	// ErrInvalid indicates that an invalid option was passed to [New].
 	ErrInvalid = errors.New("invalid mesh option")
 )
 
-// TryError is the error of a call that failed at an instance.
-// It describes the last try that was sent, if any was.
+// TryError is returned when a call fails after trying at least one instance. It describes the last
+// try whose request was sent, if there was one.
 type TryError struct {
 	Service  string
-	Instance string // ID
-	Address  string // host:port
-	Tries    int    // of the whole call
+	Instance string // instance ID
+	Address  string // instance address, as host:port
+	Tries    int    // total number of tries that the call made
 	Err      error
 }
 
@@ -46,10 +47,10 @@ func (e *TryError) Error() string {
 	return escape.Line(text)
 }
 
-// Unwrap returns the error of the last try.
+// Unwrap returns the underlying error of the try.
 func (e *TryError) Unwrap() error { return e.Err }
 
-// Timeout reports whether the last try timed out. [url.Error] uses it.
+// Timeout reports whether the try timed out. It is called by [url.Error.Timeout].
 func (e *TryError) Timeout() bool {
 	t, ok := errors.AsType[interface {
 		error
@@ -58,8 +59,8 @@ func (e *TryError) Timeout() bool {
 	return ok && t.Timeout()
 }
 
-// Transport is an [http.RoundTripper] that calls services by the host of a URL; see [WithServices].
-// Its methods are safe for concurrent use.
+// Transport is an [http.RoundTripper] that routes each request to the service named by the host in
+// its URL; see [WithServices]. It is safe for concurrent use.
 type Transport struct {
 	options   options
 	source    lb.Source
@@ -89,8 +90,8 @@ func NewTransport(source lb.Source, opts ...Option) *Transport {
 	return t
 }
 
-// New returns a transport for the services of a source, which is usually a client.Client. The
-// transport starts to watch a service when the service is first called.
+// New returns a transport that discovers instances through source, which is usually a
+// client.Client. The transport starts watching a service the first time it is called.
 func New(source lb.Source, opts ...Option) (*Transport, error) {
 	o := newOptions(opts)
 	if err := o.validate(); err != nil {
@@ -122,14 +123,15 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	return t, nil
 }
 
-// RoundTrip makes a call. It returns a [*TryError] if an instance was called. Otherwise nothing was
-// sent, and the error is [ErrClosed], [ErrRefused], or one of packages lb and registry. A response
-// with an error status is not an error. If the cache of the source may be outdated, the error also
-// says why; see [lb.AddCacheError].
+// RoundTrip implements [http.RoundTripper]. If the call fails after an instance was tried, the
+// error is a [*TryError]. Any other error means that nothing was sent, and is [ErrClosed],
+// [ErrRefused], or an error from package lb or registry. A response with an error status is not
+// treated as an error. If the source's cache may be stale, the error also explains why; see
+// [lb.AddCacheError].
 //
-// RoundTrip returns when the context of the request ends, even while the request body is being
-// read: it closes the body then, as documented for [http.Request]. Over HTTP/1, this works only if
-// Close unblocks a pending Read of the body.
+// RoundTrip returns as soon as the request context is done, even if it is still reading the request
+// body. In that case it closes the body, as documented for [http.Request]. Over HTTP/1, this
+// requires the body's Close method to unblock a pending Read.
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if t.closed.Load() {
 		if req.Body != nil {
@@ -177,14 +179,14 @@ func (t *Transport) callHost(req *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// CloseIdleConnections closes the connections that no call uses.
+// CloseIdleConnections closes all connections that are not currently in use.
 func (t *Transport) CloseIdleConnections() {
 	t.instances.closeIdle()
 	t.options.base.CloseIdleConnections()
 }
 
-// Close stops watching the services and closes the idle connections. Connections in use are closed
-// when their calls end. Later calls fail with [ErrClosed]. Close does not close the source.
+// Close stops watching services and closes idle connections. Active connections are closed when
+// their calls complete. Subsequent calls fail with [ErrClosed]. Close does not close the source.
 func (t *Transport) Close() error {
 	t.closed.Store(true)
 	err := t.balancer.Close() // This removes all instances.
@@ -218,8 +220,9 @@ func (t *Transport) calledServices(yield func(*service) bool) {
 
 type instanceKey struct{}
 
-// InstanceOf returns the instance that sent a response. It returns false if the call did not go to
-// a service. The tags and metadata of the instance are shared, so do not change them.
+// InstanceOf returns the instance that sent the response. The second result is false if the request
+// was not routed to a service. The instance's tags and metadata are shared and must not be
+// modified.
 func InstanceOf(r *http.Response) (registry.Instance, bool) {
 	if r == nil || r.Request == nil {
 		return registry.Instance{}, false

@@ -1,6 +1,6 @@
-// Package outcome says how a try has ended. HTTP, gRPC and TCP each judge a try once, and produce
-// an [Outcome]. The retries, the balancer, the call reports, OpenTelemetry and the proxy's errors
-// only read it.
+// Package outcome classifies the result of a try. The HTTP, gRPC and TCP clients each classify a
+// try exactly once, producing an [Outcome]. Retry logic, load balancing, call reports, telemetry
+// and the proxy's error responses all rely on that classification.
 package outcome
 
 import (
@@ -79,15 +79,15 @@ var meanings = map[Cause]struct {
 	ServerError:    {lb.ServerError, api.ResultServerError, ""},
 	ServerTimeout:  {lb.ServerError, api.ResultTimeout, ""},
 	BodyBroken:     {lb.ServerError, api.ResultBroken, "incomplete response"},
-	BodyTimeout:    {lb.TimedOut, api.ResultTimeout, "timeout during the response"},
+	BodyTimeout:    {lb.TimedOut, api.ResultTimeout, "timeout while reading the response"},
 
 	ConnectionRefused: {lb.ByError, api.ResultRefused, "connection refused"},
 	Unroutable:        {lb.ByError, api.ResultRefused, "no route to host"},
 	DNSError:          {lb.ByError, api.ResultRefused, "DNS lookup failed"},
 	DNSTimeout:        {lb.ByError, api.ResultRefused, "DNS lookup failed"},
-	BadCertificate:    {lb.ByError, api.ResultRefused, "TLS certificate not accepted"},
+	BadCertificate:    {lb.ByError, api.ResultRefused, "TLS certificate rejected"},
 	TLSAlert:          {lb.ByError, api.ResultRefused, "TLS handshake failed"},
-	ConnectFailed:     {lb.ByError, api.ResultRefused, "no connection"},
+	ConnectFailed:     {lb.ByError, api.ResultRefused, "connection failed"},
 	AccessDenied:      {lb.Neutral, "", ""},
 	NoCertificate:     {lb.Neutral, "", ""},
 	LocalError:        {lb.Neutral, "", ""},

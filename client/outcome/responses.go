@@ -18,7 +18,7 @@ func OfResponse(r *http.Response) Outcome {
 	default:
 		return Outcome{
 			Cause:  cause,
-			Err:    errors.New("response with status " + escape.Line(r.Status)),
+			Err:    errors.New("instance responded with status " + escape.Line(r.Status)),
 			Detail: "status " + strconv.Itoa(r.StatusCode),
 		}
 	}
@@ -86,5 +86,5 @@ func OfGRPC(code string, hasPushback bool) Outcome {
 		failure.cause = RetryLater
 	}
 	detail := "gRPC status " + failure.name
-	return Outcome{Cause: failure.cause, Err: errors.New("response with " + detail), Detail: detail}
+	return Outcome{Cause: failure.cause, Err: errors.New("instance responded with " + detail), Detail: detail}
 }

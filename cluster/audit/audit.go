@@ -1,5 +1,5 @@
-// Package audit logs the changes of tokens, access rules and the membership, whatever the level of
-// the logger is.
+// Package audit logs changes to tokens, access rules and cluster membership, regardless of the
+// configured log level.
 package audit
 
 import (

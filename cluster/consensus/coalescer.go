@@ -9,7 +9,7 @@ import (
 )
 
 // errStopping is the error of requests to a closed coalescer.
-var errStopping = fmt.Errorf("%w: this node is stopping", fault.ErrNoLeader)
+var errStopping = fmt.Errorf("%w: this node is shutting down", fault.ErrNoLeader)
 
 // coalescer lets concurrent requests share calls of one function. Such a call is a round, and only
 // one runs at a time. A request gets the result of a round that started after the request.

@@ -11,7 +11,7 @@ import (
 // All nodes support version 1.
 func (c EncodedCommand) checkVersion(supported func() int) error {
 	if c.Version > 1 && c.Version > supported() {
-		return fmt.Errorf("%w: this needs command version %d, which a node of the cluster does not support: "+
+		return fmt.Errorf("%w: this operation requires command version %d, which not all nodes support; "+
 			"upgrade all nodes first", fault.ErrNodeTooOld, c.Version)
 	}
 	return nil

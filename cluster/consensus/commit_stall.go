@@ -62,8 +62,8 @@ func (n *Node) commitStallError() error {
 	if wait := n.currentCommitWait(); wait == nil || time.Since(wait.since) < limit {
 		return nil
 	}
-	return fmt.Errorf("%w: the leader %s has been waiting for more than %s until a majority has stored a write: "+
-		"run 'muster doctor', which tests the links and the disks of the voters",
+	return fmt.Errorf("%w: leader %s has been waiting more than %s for a quorum to persist a write; "+
+		"run 'muster doctor' to test the voters' network links and disks",
 		fault.ErrTimeout, n.peers.Self().Name, limit)
 }
 

@@ -31,14 +31,14 @@ func (n *Node) Diverged() error {
 // markDiverged records that the leader lacks the entry at an applied index, and returns
 // [Node.Diverged].
 func (n *Node) markDiverged(applied uint64) error {
-	err := fmt.Errorf("%w: this node has applied writes up to index %d that its leader lacks, "+
+	err := fmt.Errorf("%w: this node has applied writes up to index %d that the leader does not have, "+
 		"probably because voters were restored from old disk snapshots. "+
 		"Save the state of each node with 'muster snapshot save --stale'. "+
-		"Then give each node that was not restored an empty data directory, "+
-		"and restart any other node with this error. "+
-		"'muster snapshot restore' brings back the state that you want to keep", fault.ErrNotReady, applied)
+		"Then restart each node that was not restored with an empty data directory, "+
+		"and restart any other node that reports this error. "+
+		"Finally, use 'muster snapshot restore' to restore the state you want to keep", fault.ErrNotReady, applied)
 	if n.diverged.CompareAndSwap(nil, &err) {
-		n.log.Error("the log of this node has diverged from that of the leader", "error", err)
+		n.log.Error("local Raft log has diverged from the leader", "error", err)
 	}
 	return n.Diverged()
 }

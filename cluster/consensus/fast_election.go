@@ -228,13 +228,13 @@ func (n *Node) hasExited(ctx context.Context, leader string) bool {
 // becomeCandidate makes this node start an election. Raft has no method for that, so this node
 // sends itself the TimeoutNow message, with which a leader transfers its leadership.
 func (n *Node) becomeCandidate(l leaderTerm) {
-	n.log.Info("a majority finds that the leader is gone; this node starts an election",
+	n.log.Info("quorum agrees that the leader is down, starting election",
 		"leader", n.peers.NameOf(l.Leader), "term", l.Term)
 	n.candidateTerm.Store(l.Term + 1)
 	request := &raft.TimeoutNowRequest{RPCHeader: n.rpcHeader()}
 	err := n.transport.TimeoutNow(raft.ServerID(n.id), peer.OwnRaft, request, new(raft.TimeoutNowResponse))
 	if err != nil {
 		n.candidateTerm.Store(0)
-		n.log.Debug("the election did not start", "error", err)
+		n.log.Debug("failed to start election", "error", err)
 	}
 }

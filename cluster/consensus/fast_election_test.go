@@ -75,7 +75,7 @@ func TestOnlyOneVoterBecomesACandidateOnASlowNetwork(t *testing.T) {
 		leader.stop()
 		wantFastElection(t, followers[0], term, workaround.HeartbeatTimeout/2)
 		for _, n := range followers {
-			if lines := n.logs.Lines("this node starts an election"); n != candidate && len(lines) > 0 {
+			if lines := n.logs.Lines("starting election"); n != candidate && len(lines) > 0 {
 				t.Errorf("%s has also become a candidate, want only %s", n.config.Name, candidate.config.Name)
 			}
 		}

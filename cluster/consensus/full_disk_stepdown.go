@@ -27,7 +27,7 @@ const (
 	maxStepDownPause = 30 * time.Second
 )
 
-var errNoEligibleVoter = errors.New("no other voter responds that it can lead")
+var errNoEligibleVoter = errors.New("no other voter is available to take over as leader")
 
 // stepDownCluster is the set of cluster methods that a [stepDownMonitor] uses.
 type stepDownCluster interface {
@@ -85,14 +85,14 @@ func (m *stepDownMonitor) check(ctx context.Context) {
 	err := m.stepDown(ctx, reason)
 	m.lastTried = time.Now()
 	if err != nil && !m.stuck.Swap(true) {
-		m.log.Warn("this node can't lead and could not transfer leadership", "reason", reason, "error", err)
+		m.log.Warn("unable to serve as leader, and leadership transfer failed", "reason", reason, "error", err)
 	}
 }
 
 func (m *stepDownMonitor) stepDown(ctx context.Context, reason error) error {
 	err := errNoEligibleVoter
 	for _, id := range m.cluster.eligibleVoters(ctx) {
-		m.log.Info("this node can't lead and transfers leadership", "reason", reason)
+		m.log.Info("unable to serve as leader, transferring leadership", "reason", reason)
 		if err = m.cluster.transferToVoter(ctx, id, reason.Error()); err == nil {
 			return nil
 		}

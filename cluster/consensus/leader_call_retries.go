@@ -85,7 +85,7 @@ func (n *Node) sender(to route) rpc.Sender {
 				return fault.ErrNotLeader
 			}
 			if errors.Is(err, peer.ErrNoResponse) {
-				return fault.Unknown(fmt.Errorf("%w has responded: %w", fault.ErrNoLeader, err))
+				return fault.Unknown(fmt.Errorf("%w responded: %w", fault.ErrNoLeader, err))
 			}
 			return err
 		})
@@ -129,9 +129,9 @@ func (c leaderCall) run(ctx context.Context) error {
 		case <-changed:
 		case <-time.After(leaderRetryInterval):
 		case <-giveUp.C:
-			return afterTries(noLeaderError(c.writeError(), "has accepted the request"), uncertain)
+			return afterTries(noLeaderError(c.writeError(), "accepted the request"), uncertain)
 		case <-ctx.Done():
-			reason := noLeaderError(c.writeError(), "has accepted the request")
+			reason := noLeaderError(c.writeError(), "accepted the request")
 			return afterTries(fmt.Errorf("%w: %s", fault.ErrTimeout, reason.Error()), uncertain)
 		}
 	}

@@ -35,7 +35,7 @@ const connectBackTimeout = 5 * time.Second
 // It is long enough for a leader that has just begun a [recheckPause].
 const recentFailure = 5 * time.Second
 
-var errCallsFail = errors.New("calls to the leader have failed recently")
+var errCallsFail = errors.New("recent RPCs to the leader failed")
 
 // MajorityCanCall reports whether a majority of the voters can call this leader, and could do so in
 // the last seconds. The leader counts as one of them. Without a fault, that takes two round trips.
@@ -84,7 +84,8 @@ func (n *Node) testInboundLinks(ctx context.Context) error {
 		return nil
 	}
 	slices.Sort(broken)
-	return fmt.Errorf("no majority of the voters can call %s: %s", n.peers.LabelOf(n.id), strings.Join(broken, "; "))
+	return fmt.Errorf("%s is not reachable from a quorum of voters: %s",
+		n.peers.LabelOf(n.id), strings.Join(broken, "; "))
 }
 
 // majorityAgrees calls a function for all voters in parallel, until it is true for a majority.

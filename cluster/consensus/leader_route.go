@@ -187,7 +187,7 @@ func (w *routeWatcher) logView(view leaderView) {
 	if text == "" {
 		if w.logged != "" {
 			w.logged = ""
-			w.log.Info("requests reach the leader again", "leader", w.peers.NameOf(view.leader))
+			w.log.Info("connectivity to leader restored", "leader", w.peers.NameOf(view.leader))
 		}
 		return
 	}
@@ -199,9 +199,9 @@ func (w *routeWatcher) logView(view leaderView) {
 	}
 
 	if view.noWrites != nil {
-		w.log.Warn("writes through this node fail", "reason", text)
+		w.log.Warn("writes through this node are failing", "reason", text)
 	} else {
-		w.log.Warn(text)
+		w.log.Warn("connectivity to leader degraded", "reason", text)
 	}
 	w.logged = text
 	w.loggedAt = time.Now()
@@ -213,16 +213,16 @@ func (w *routeWatcher) describeFault(follows string, r route) string {
 	leader := w.peers.LabelOf(r.leader)
 	switch {
 	case r.via == "" && follows == "":
-		return fmt.Sprintf("this node reaches the leader %s, but gets no new writes from it: "+
+		return fmt.Sprintf("this node can reach leader %s but is not receiving new writes from it; "+
 			"check that the leader can connect to %s", leader, w.peers.Self().PeerAddr)
 	case r.via == "":
 		return ""
 	case follows == "":
-		return fmt.Sprintf("this node can't reach the leader %s and gets no new writes; "+
-			"it sends requests to the leader through %s: check the network between this node and the leader",
+		return fmt.Sprintf("this node cannot reach leader %s and is not receiving new writes; "+
+			"requests are being relayed through %s; check the network between this node and the leader",
 			leader, w.peers.NameOf(r.via))
 	default:
-		return fmt.Sprintf("this node can't reach the leader %s, although the leader reaches this node; "+
-			"it sends requests to the leader through %s: check the firewall", leader, w.peers.NameOf(r.via))
+		return fmt.Sprintf("this node cannot reach leader %s, although the leader can reach this node; "+
+			"requests are being relayed through %s; check the firewall", leader, w.peers.NameOf(r.via))
 	}
 }

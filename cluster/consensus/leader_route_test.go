@@ -36,7 +36,7 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 		cutOff, between := c.others(leader)[0], c.others(leader)[1]
 		term := leader.Term()
 		w.Disconnect(cutOff.config.Name, leader.config.Name)
-		cutOff.waitForError(cutOff.FollowError, "can't reach the leader "+leader.config.Name, leader.PeerAddr(),
+		cutOff.waitForError(cutOff.FollowError, "cannot reach leader "+leader.config.Name, leader.PeerAddr(),
 			"through "+between.config.Name)
 		if err := cutOff.FollowError(); !errors.Is(err, fault.ErrNotReady) || errors.Is(err, fault.ErrNoLeader) {
 			t.Errorf("the node does not follow a leader: %v", err)
@@ -50,7 +50,7 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 		if !cutOff.Status().MissesWrites {
 			t.Error("the status does not say that the node misses writes")
 		}
-		cutOff.logs.WaitFor(t, "can't reach the leader "+leader.config.Name)
+		cutOff.logs.WaitFor(t, "cannot reach leader "+leader.config.Name)
 		if lines := cutOff.logs.Lines("election"); len(lines) > 0 && !strings.Contains(lines[0], "part=raft") {
 			t.Errorf("the node speaks of an election: %s", lines)
 		}
@@ -77,7 +77,7 @@ func TestNodeWithoutAConnectionToTheLeaderUsesAnotherNode(t *testing.T) {
 		if err := cutOff.machine.WaitForIndex(testContext(t), read); err != nil {
 			t.Error(err)
 		}
-		cutOff.logs.WaitFor(t, "requests reach the leader again")
+		cutOff.logs.WaitFor(t, "connectivity to leader restored")
 	})
 }
 
@@ -97,7 +97,7 @@ func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
 		leaderFault := func() error { return errors.New(other.LeaderFault()) }
 
 		w.Block(other.config.Name, leader.config.Name)
-		other.waitForError(leaderFault, "although the leader reaches this node", "through "+between.config.Name)
+		other.waitForError(leaderFault, "the leader can reach this node", "through "+between.config.Name)
 		write("x")
 		if err := other.FollowError(); err != nil {
 			t.Errorf("the node receives new writes, but says: %v", err)
@@ -111,7 +111,7 @@ func TestFirewallBetweenTheLeaderAndAnotherNode(t *testing.T) {
 		})
 
 		w.Block(leader.config.Name, other.config.Name)
-		other.waitForError(other.FollowError, "gets no new writes", other.PeerAddr())
+		other.waitForError(other.FollowError, "not receiving new writes", other.PeerAddr())
 		write("y")
 	})
 }

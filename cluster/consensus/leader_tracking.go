@@ -190,12 +190,12 @@ func (n *Node) logLeader(previous, leader string) {
 	log := n.log.With("term", n.raft.CurrentTerm())
 	switch {
 	case previous == n.id && leader == "":
-		log.Info("this node is not the leader any more")
+		log.Info("lost leadership")
 	case leader == "":
-		log.Info("this node has lost contact with the leader", "leader", n.peers.NameOf(previous))
+		log.Info("lost contact with leader", "leader", n.peers.NameOf(previous))
 	case leader == n.id:
-		log.Info("this node is the leader")
+		log.Info("acquired leadership")
 	default:
-		log.Info("this node follows the leader", "leader", n.peers.NameOf(leader))
+		log.Info("following leader", "leader", n.peers.NameOf(leader))
 	}
 }

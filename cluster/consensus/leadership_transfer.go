@@ -44,7 +44,7 @@ func (n *Node) RequestTransfer(ctx context.Context, to string) (leader string, e
 }
 
 func (n *Node) handleTransfer(ctx context.Context, to string) (leader string, err error) {
-	const reason = "an operator has requested it"
+	const reason = "requested by an operator"
 	if to == "" {
 		return n.TransferToAny(ctx, reason)
 	}
@@ -66,7 +66,7 @@ func (n *Node) transferToVoter(ctx context.Context, raftID, reason string) error
 	case err != nil || raftID == n.id:
 		return err
 	case !m.Voter:
-		return fmt.Errorf("%w: node %q is not a voter and can't be the leader",
+		return fmt.Errorf("%w: node %q is not a voter and cannot become leader",
 			fault.ErrConflict, n.peers.NameOf(raftID))
 	}
 	_, err = n.transferLeadership(ctx, peer.View{{Member: m}}, reason)
@@ -98,7 +98,7 @@ const drainTimeout = time.Second
 // transferLeadership tries the candidates until one of them is the leader, and returns its name.
 func (n *Node) transferLeadership(ctx context.Context, candidates peer.View, reason string) (leader string, err error) {
 	if n.transfers.running.Acquire(ctx, 1) != nil {
-		return "", fmt.Errorf("%w during another transfer of the leadership", fault.ErrTimeout)
+		return "", fmt.Errorf("%w waiting for another leadership transfer to finish", fault.ErrTimeout)
 	}
 	defer n.transfers.running.Release(1)
 	if !n.IsLeader() {
@@ -119,7 +119,7 @@ func (n *Node) transferLeadership(ctx context.Context, candidates peer.View, rea
 	n.transfers.lock.lock(drain)
 	defer n.transfers.lock.unlock()
 
-	err = fmt.Errorf("%w: there is no other live voter", fault.ErrConflict)
+	err = fmt.Errorf("%w: no other voter is available", fault.ErrConflict)
 	for _, e := range candidates {
 		if !n.IsLeader() {
 			return "", fault.ErrNotLeader
@@ -134,13 +134,13 @@ func (n *Node) transferLeadership(ctx context.Context, candidates peer.View, rea
 			return "", fault.ErrNotLeader
 		}
 		if err == nil {
-			n.log.Info("the leadership was transferred", "to", name, "took", time.Since(start).Round(time.Millisecond))
+			n.log.Info("leadership transferred", "to", name, "took", time.Since(start).Round(time.Millisecond))
 			return name, nil
 		}
 		if ctx.Err() != nil {
-			return "", fmt.Errorf("%w during the transfer of the leadership to %q", fault.ErrTimeout, name)
+			return "", fmt.Errorf("%w transferring leadership to %q", fault.ErrTimeout, name)
 		}
-		err = fmt.Errorf("%w: the leadership could not be transferred to %q: %w", fault.ErrConflict, name, err)
+		err = fmt.Errorf("%w: failed to transfer leadership to %q: %w", fault.ErrConflict, name, err)
 	}
 	return "", err
 }
@@ -160,7 +160,7 @@ func (n *Node) awaitLeader(ctx context.Context, id string) error {
 		select {
 		case <-changed:
 		case <-timeout:
-			return errors.New("the node was not elected")
+			return errors.New("target node was not elected")
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -212,7 +212,7 @@ func (n *Node) StepDown(ctx context.Context) {
 	if !n.IsLeader() || len(candidates) == 0 {
 		return
 	}
-	if _, err := n.transferLeadership(ctx, candidates, "the node is stopping"); err != nil {
-		n.log.Warn("the leadership could not be transferred", "error", err)
+	if _, err := n.transferLeadership(ctx, candidates, "node is shutting down"); err != nil {
+		n.log.Warn("failed to transfer leadership", "error", err)
 	}
 }

@@ -96,7 +96,7 @@ func TestLeaderReplacesACorruptedSnapshotThatAFollowerNeeds(t *testing.T) {
 		if err := c.addReplica("n2").machine.WaitForIndex(testContext(t), index); err != nil {
 			t.Errorf("the new node has not caught up: %v", err)
 		}
-		leader.logs.WaitFor(t, "the snapshot is corrupted")
+		leader.logs.WaitFor(t, "snapshot is corrupted")
 	})
 }
 

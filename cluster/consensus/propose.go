@@ -109,7 +109,7 @@ func newEntryBatcher(
 		results, ok := response.([]any)
 		complete := ok && len(results) == len(batch)
 		if err == nil && !complete {
-			err = fault.Unknown(errors.New("the state machine of the leader has failed"))
+			err = fault.Unknown(errors.New("leader's state machine failed"))
 		}
 
 		for i, p := range batch {
@@ -179,7 +179,8 @@ func (n *Node) leaderRefusal() error {
 	if err == nil || errors.Is(err, fault.ErrNotLeader) {
 		return err
 	}
-	return fmt.Errorf("the leader %s takes no writes, and no other voter can take over: %w", n.peers.Self().Name, err)
+	return fmt.Errorf("leader %s cannot accept writes and no other voter can take over: %w",
+		n.peers.Self().Name, err)
 }
 
 // appendError converts an error of [Node.await].
@@ -193,9 +194,9 @@ func appendError(err error) error {
 	case errors.Is(err, raft.ErrNotLeader):
 		return fault.ErrNotLeader
 	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fmt.Errorf("%w: Raft on the leader has not accepted the write within %s; "+
-			"its disk or its CPU may be too slow", fault.ErrOverloaded, enqueueTimeout)
+		return fmt.Errorf("%w: the leader could not enqueue the write within %s; "+
+			"its disk or CPU may be too slow", fault.ErrOverloaded, enqueueTimeout)
 	default: // leadership lost, shutdown, a failed disk
-		return fault.Unknown(fmt.Errorf("%w has confirmed the write: %w", fault.ErrNoLeader, err))
+		return fault.Unknown(fmt.Errorf("%w confirmed the write: %w", fault.ErrNoLeader, err))
 	}
 }

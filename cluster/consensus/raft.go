@@ -1,6 +1,7 @@
-// Package consensus replicates a log of opaque commands with hashicorp/raft. It elects a leader,
-// takes commands and other calls to that leader, and confirms how current a read is. Package
-// membership decides who takes part, and package workaround corrects the faults of the library.
+// Package consensus replicates a log of opaque commands using hashicorp/raft. It elects a leader,
+// forwards commands and other RPCs to the leader, and verifies that reads are up to date. The
+// membership package decides which nodes participate, and the workaround package compensates for
+// bugs in the Raft library.
 //
 // This package is part of the Muster server. It is not a stable API.
 package consensus

@@ -28,6 +28,7 @@ func (s slogSink) Accept(_ string, level hclog.Level, message string, args ...an
 			args[i] = fmt.Sprintf(fmt.Sprint(format[0]), format[1:]...)
 		}
 	}
+	//nolint:sloglint // The message comes from hashicorp/raft.
 	s.to.Log(context.Background(), slogLevel(level, message), message, args...)
 }
 

@@ -67,8 +67,8 @@ func (n *Node) Problem() error {
 		return err
 	}
 	if n.slowDisk.Load() {
-		return fmt.Errorf("its disk takes more than %s for a write, so its votes would come too late: "+
-			"use a faster disk, or raise --raft-multiplier", n.Scaled(slowSync))
+		return fmt.Errorf("disk writes take longer than %s, too slow for this node to vote in time; "+
+			"use a faster disk or increase the raft-multiplier setting", n.Scaled(slowSync))
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func (n *Node) confirmation(ctx context.Context) (confirmation, error) {
 		return c, err
 	}
 	if !errors.Is(err, fault.ErrNoLeader) && n.Diverged() == nil {
-		err = noLeaderError(n.WriteError(), "has confirmed a read")
+		err = noLeaderError(n.WriteError(), "confirmed the read")
 	}
 	return c, err
 }
@@ -106,7 +106,7 @@ func (n *Node) confirm(ctx context.Context) (confirmation, error) {
 	applied := n.config.Machine.Applied()
 	c, err := callReadIndex.Send(ctx, n.CallLeaderIdempotent, n.raft.CommitIndex())
 	if err != nil {
-		return confirmation{}, noLeaderError(n.WriteError(), "has confirmed a read")
+		return confirmation{}, noLeaderError(n.WriteError(), "confirmed the read")
 	}
 	if applied > c.Committed {
 		return confirmation{}, n.markDiverged(applied)
@@ -131,7 +131,7 @@ func (n *Node) askLeader(ctx context.Context) (uint64, error) {
 	defer cancel()
 	index, err := callLeaderIndex.Send(ctx, n.CallLeaderIdempotent, rpc.None{})
 	if err != nil {
-		return 0, noLeaderError(n.WriteError(), "has told its index")
+		return 0, noLeaderError(n.WriteError(), "reported its applied index")
 	}
 	return index, nil
 }
@@ -174,7 +174,7 @@ func (n *Node) ConfirmLeadership(ctx context.Context) error {
 func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	term := n.ReadyTerm()
 	if term == 0 {
-		return confirmation{}, fmt.Errorf("%w: this node is not a leader that is ready", fault.ErrNoLeader)
+		return confirmation{}, fmt.Errorf("%w: this node is not the leader or is not ready yet", fault.ErrNoLeader)
 	}
 	committed := n.raft.CommitIndex()
 	command, err := n.lastCommand(committed)
@@ -188,7 +188,7 @@ func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 		return confirmation{}, err
 	}
 	if n.raft.CurrentTerm() != term {
-		return confirmation{}, fmt.Errorf("%w: this node lost its leadership", fault.ErrNoLeader)
+		return confirmation{}, fmt.Errorf("%w: this node lost leadership", fault.ErrNoLeader)
 	}
 	return confirmation{Command: command, Committed: committed}, nil
 }
@@ -228,7 +228,7 @@ func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
 		return err == nil && theirs == term
 	})
 	if confirmed < majority {
-		return fmt.Errorf("%w: %d of %d voters confirm the leadership of this node",
+		return fmt.Errorf("%w: only %d of %d voters confirmed this node's leadership",
 			fault.ErrNoLeader, confirmed, len(voters))
 	}
 	return nil

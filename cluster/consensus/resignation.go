@@ -60,7 +60,7 @@ func (m *resignationMonitor) run(ctx context.Context) {
 			m.staysOut.Store(false)
 			m.pauses.Reset()
 			m.pausedUntil = time.Time{}
-			m.node.log.Info("this node can be the leader again")
+			m.node.log.Info("node is eligible for leadership again")
 		}
 	}
 }
@@ -109,7 +109,7 @@ func (n *Node) reasonToResign(ctx context.Context) error {
 }
 
 func (m *resignationMonitor) resign(term uint64, reason error) {
-	m.node.log.Warn("this node can't do its work as the leader, and resigns", "term", term, "reason", reason)
+	m.node.log.Warn("unable to serve as leader, resigning", "term", term, "reason", reason)
 	m.commitIndex = m.node.raft.CommitIndex()
 	m.pausedUntil = time.Now().Add(m.pauses.Next())
 	m.staysOut.Store(true)

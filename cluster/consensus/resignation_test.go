@@ -128,7 +128,7 @@ func TestNodeThatHasResignedStandsAgainIfNobodyIsElected(t *testing.T) {
 		c, leader, followers := w.settledCluster(3)
 		term := leader.Term()
 		w.Firewall(leader.host)
-		leader.logs.WaitFor(t, "and resigns")
+		leader.logs.WaitFor(t, "resigning")
 		w.Disconnect(followers[0].config.Name, followers[1].config.Name)
 
 		time.Sleep(campaignAgainAfter - time.Second)
@@ -213,7 +213,7 @@ func TestLeaderStaysIfAllDisksAreSlow(t *testing.T) {
 		leader.must(leader.WriteError())
 		time.Sleep(15 * time.Second)
 		for _, err := range []error{leader.WriteError(), leader.FollowError()} {
-			if !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), "the links and the disks") {
+			if !errors.Is(err, fault.ErrTimeout) || !strings.Contains(err.Error(), "muster doctor") {
 				t.Errorf("while nothing is committed: %v, want a timeout that names both causes", err)
 			}
 		}

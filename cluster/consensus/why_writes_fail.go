@@ -47,7 +47,7 @@ func (n *Node) excluded() error {
 
 // noLeaderError returns the error of a request that no leader has handled. The parameter reason is
 // the result of [Node.WriteError], and is returned if it explains why there is no leader. Otherwise
-// the error is "no leader" followed by the text missing, such as "has confirmed a read".
+// the error is "no leader" followed by the text missing, such as "confirmed the read".
 func noLeaderError(reason error, missing string) error {
 	if errors.Is(reason, fault.ErrNoLeader) {
 		return reason
@@ -72,7 +72,7 @@ func (n *Node) FollowError() error {
 	if err := n.config.Stalls.Err(); err != nil {
 		// This error is not a [fault.ErrNotReady], which would end the watches. If the other nodes
 		// can take writes without this node, this node exits soon anyway.
-		return fmt.Errorf("%w: check the disk of this node", err)
+		return fmt.Errorf("%w; check this node's disk", err)
 	}
 	if leader != "" {
 		return n.commitStallError()
@@ -91,29 +91,30 @@ func (n *Node) describeNoLeader(follows string, members peer.View) error {
 	case len(voters) == 0:
 		return fmt.Errorf("%w: %s", fault.ErrNoLeader, n.membership.WaitsFor())
 	case follows != "":
-		return fmt.Errorf("%w can be reached: %s does not respond", fault.ErrNoLeader, n.peers.LabelOf(follows))
+		return fmt.Errorf("%w can be reached: %s is not responding", fault.ErrNoLeader, n.peers.LabelOf(follows))
 	case members == nil:
 		return fmt.Errorf("%w can be reached: waiting for a leader (term %d)", fault.ErrNoLeader, n.raft.CurrentTerm())
 	}
 
 	var unresponsive []string
-	advice := "start these nodes or repair the network"
+	advice := "start these nodes or restore network connectivity"
 	for _, e := range members.Filter(func(e peer.Entry) bool { return e.Voter && !e.Responds() }) {
 		unresponsive = append(unresponsive, n.peers.LabelOf(e.RaftID))
 		if auth.IsTLSError(e.Err) {
-			advice = "TLS fails, so check the certificates and ca.crt of the nodes"
+			advice = "TLS handshakes are failing, so check the nodes' certificates and ca.crt"
 		}
 	}
 
 	seen := len(voters) - len(unresponsive)
 	needed := len(voters)/2 + 1
-	text := fmt.Sprintf("waiting for a leader (term %d, %d of %d voters seen)", n.raft.CurrentTerm(), seen, len(voters))
+	text := fmt.Sprintf("waiting for a leader (term %d, %d of %d voters reachable)",
+		n.raft.CurrentTerm(), seen, len(voters))
 	if len(unresponsive) > 0 {
 		slices.Sort(unresponsive)
 		text += "; no response from " + strings.Join(unresponsive, " and ")
 	}
 	if seen < needed {
-		text += fmt.Sprintf(": %s, because %d voters must see each other", advice, needed)
+		text += fmt.Sprintf("; %s (quorum requires %d voters)", advice, needed)
 	}
 	return fmt.Errorf("%w can be reached: %s", fault.ErrNoLeader, text)
 }

@@ -23,7 +23,7 @@ func TestWriteErrorNamesTheNodesThatDoNotRespond(t *testing.T) {
 		}
 		stopped.stop()
 		leader.stop()
-		left.waitForError(left.WriteError, "1 of 3 voters seen",
+		left.waitForError(left.WriteError, "1 of 3 voters reachable",
 			"no response from "+min(leader.config.Name, stopped.config.Name),
 			max(leader.config.Name, stopped.config.Name)+" (", "2 voters")
 		want := left.WriteError().Error()

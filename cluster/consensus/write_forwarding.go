@@ -48,7 +48,7 @@ func (n *Node) sendBatch(ctx context.Context, to route, batch []*proposal) {
 
 	outcomes, err := callPropose.Send(ctx, n.sender(to), commands)
 	if err == nil && len(outcomes) != len(batch) {
-		err = unreadableResponse(fmt.Errorf("it has %d outcomes for %d writes", len(outcomes), len(batch)))
+		err = unreadableResponse(fmt.Errorf("got %d results for %d writes", len(outcomes), len(batch)))
 	}
 	for i, p := range batch {
 		if err != nil {
@@ -60,7 +60,7 @@ func (n *Node) sendBatch(ctx context.Context, to route, batch []*proposal) {
 }
 
 func unreadableResponse(err error) error {
-	return fault.Unknown(fmt.Errorf("can't read the leader's response: %w", err))
+	return fault.Unknown(fmt.Errorf("decode leader response: %w", err))
 }
 
 func (n *Node) handlePropose(ctx context.Context, commands commandBatch) (outcomeBatch, error) {

@@ -63,8 +63,8 @@ func (a *advertiser) update(ctx context.Context) error {
 	if err != nil {
 		if !a.address.IsValid() && !a.warned {
 			a.warned = true
-			a.log.Warn("the name in --advertise-gossip can't be resolved, and gossip waits for it: "+
-				"if this persists, correct it, or the name service of this machine", "error", err)
+			a.log.Warn("failed to resolve advertised gossip address; retrying", "error", err,
+				"hint", "if this persists, check the advertise-gossip setting and this machine's DNS configuration")
 		}
 		return nil
 	}
@@ -75,12 +75,12 @@ func (a *advertiser) update(ctx context.Context) error {
 	isIPv4 := func(a netip.AddrPort) bool { return a.Addr().Is4() }
 	address := addresses[max(slices.IndexFunc(addresses, isIPv4), 0)]
 	if a.address.IsValid() || a.warned {
-		a.log.Info("the name in --advertise-gossip has a new address", "name", a.config.Advertise, "address", address)
+		a.log.Info("advertised gossip address changed", "name", a.config.Advertise, "address", address)
 	}
 
 	a.address = address
 	if err := a.leave(); err != nil {
-		return fmt.Errorf("close the gossip port: %w", err)
+		return fmt.Errorf("close gossip port: %w", err)
 	}
 	return a.open(address)
 }

@@ -24,7 +24,7 @@ const (
 )
 
 // errNotMember is why gossip ignores a node.
-var errNotMember = errors.New("the node is not a member of this cluster")
+var errNotMember = errors.New("node is not a member of this cluster")
 
 // memberFilter keeps the gossip of a member to its own cluster. Otherwise two clusters would merge
 // their lists of nodes as soon as one knew an address of the other. Memberlist calls the filter
@@ -85,9 +85,9 @@ func (f memberFilter) checkCluster(node *memberlist.Node) error {
 	}
 
 	if f.g.isNewCluster(info.ClusterID) {
-		f.g.log.Warn("gossip has found a node of another cluster and ignores it: "+
-			"--join must name nodes of one cluster only",
-			"node", info.Name, "address", node.Address(), "cluster", info.ClusterID, "own_cluster", ownCluster)
+		f.g.log.Warn("ignoring gossip from a node of another cluster",
+			"node", info.Name, "address", node.Address(), "cluster", info.ClusterID, "own_cluster", ownCluster,
+			"hint", "all join addresses must belong to the same cluster")
 	}
 	return fmt.Errorf("%w: it belongs to %s, not to %s", errNotMember, info.ClusterID, ownCluster)
 }

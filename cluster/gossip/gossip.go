@@ -1,5 +1,5 @@
-// Package gossip finds the other nodes and their addresses, with hashicorp/memberlist. What it
-// knows is only a hint, and does not show whether a node is alive. [peer.Table] shows that.
+// Package gossip discovers other nodes and their addresses using hashicorp/memberlist. Gossip state
+// is only a hint and is not used for failure detection; [peer.Table] tracks which nodes are alive.
 //
 // This package is part of the Muster server. It is not a stable API.
 package gossip
@@ -127,7 +127,7 @@ const (
 	leaveTimeout = time.Second
 )
 
-var errGossipStopped = errors.New("gossip does not run on this node")
+var errGossipStopped = errors.New("gossip is not running on this node")
 
 // New returns the gossip of a node, which has not started. It is encrypted unless tls is nil. New
 // fails if the description of the node is too large.
@@ -135,8 +135,8 @@ func New(c Config, self peer.Info, tls *auth.NodeDir, log *slog.Logger) (*Gossip
 	joined := self
 	joined.ClusterID = strings.Repeat("0", ulid.EncodedSize)
 	if size := len(encodeMeta(joined)); size > maxMeta {
-		return nil, fmt.Errorf("the metadata of this node (name, addresses, zone and --node-meta) has %d bytes, "+
-			"and gossip carries %d: shorten --node-meta", size, maxMeta)
+		return nil, fmt.Errorf("node name, addresses, zone and metadata take %d bytes, "+
+			"which exceeds the gossip limit of %d: shorten the node-meta setting", size, maxMeta)
 	}
 	if c.Resolve == nil {
 		c.Resolve = Resolve
@@ -184,7 +184,7 @@ func (g *Gossip) open(advertised netip.AddrPort) error {
 
 	var err error
 	if config.BindAddr, config.BindPort, err = resolveAddress(g.config.Listen); err != nil {
-		return fmt.Errorf("--gossip-addr: %w", err)
+		return fmt.Errorf("invalid gossip address: %w", err)
 	}
 	if advertised.IsValid() {
 		config.AdvertiseAddr = advertised.Addr().String()
@@ -195,7 +195,7 @@ func (g *Gossip) open(advertised netip.AddrPort) error {
 	defer g.starting.Unlock()
 	list, err := g.create(config)
 	if err != nil {
-		return fmt.Errorf("open the gossip port %s: %w", g.config.Listen, err)
+		return fmt.Errorf("open gossip port %s: %w", g.config.Listen, err)
 	}
 	g.list.Store(list)
 	g.startedAt.Store(new(time.Now()))
@@ -215,7 +215,7 @@ func (g *Gossip) SetCluster(clusterID string) {
 	// An earlier start has set the list by now, and a later start reads the new metadata.
 	if list := g.list.Load(); list != nil {
 		if err := list.UpdateNode(time.Second); err != nil {
-			g.log.Debug("the new metadata of this node has not been spread yet", "error", err)
+			g.log.Debug("failed to broadcast updated node metadata", "error", err)
 		}
 	}
 }
@@ -292,7 +292,7 @@ func (g *Gossip) Probe(protocol, raftID, address string) error {
 	case list == nil:
 		return errGossipStopped
 	case err != nil:
-		return errors.New("gossip has not found the node")
+		return errors.New("node has not been discovered through gossip")
 	case protocol == "tcp":
 		// The other node ignores the message. It would log an error for a connection without a
 		// message.
@@ -316,7 +316,7 @@ func (g *Gossip) leave() error {
 		return nil
 	}
 	if err := list.Leave(leaveTimeout); err != nil {
-		g.log.Debug("the other nodes may not know yet that this node has stopped", "error", err)
+		g.log.Debug("failed to broadcast leave message", "error", err)
 	}
 	return list.Shutdown()
 }

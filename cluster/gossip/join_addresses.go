@@ -67,10 +67,9 @@ func (g *Gossip) Run(ctx context.Context) {
 
 		foundNobody := hasJoinAddresses && alone
 		if foundNobody && time.Now().After(nextWarning) {
-			g.log.Warn("no node responds at the addresses to join: "+
-				"check that they are the gossip addresses of other nodes, "+
-				"that those nodes run, and that TCP and UDP are not blocked; still trying",
-				"join", g.config.Join, "errors", describeFailures(failures))
+			g.log.Warn("no response from any join address; retrying",
+				"join", g.config.Join, "errors", describeFailures(failures),
+				"hint", "check that these are the gossip addresses of running nodes, and that TCP and UDP are allowed")
 			nextWarning = time.Now().Add(6 * joinWarningDelay)
 		}
 		if !concurrent.Sleep(ctx, interval) {
@@ -107,9 +106,8 @@ func (g *Gossip) warnUnresolved(failures []joinFailure, logged map[string]bool) 
 		}
 		unresolved[f.address] = true
 		if !logged[f.address] {
-			g.log.Warn("a name in --join can't be resolved: "+
-				"correct it, or the name service of this machine; still trying",
-				"address", f.address, "error", f.err)
+			g.log.Warn("failed to resolve join address; retrying", "address", f.address, "error", f.err,
+				"hint", "check the join setting and this machine's DNS configuration")
 		}
 	}
 	clear(logged)
@@ -135,7 +133,7 @@ func (g *Gossip) joinGossip(ctx context.Context) []joinFailure {
 				}
 				clusterID, err := g.contact(endpoint.String())
 				if err != nil {
-					g.log.Debug("a node to join did not respond", "address", endpoint, "error", err)
+					g.log.Debug("failed to contact join address", "address", endpoint, "error", err)
 					failures[i] = append(failures[i], joinFailure{address: address, err: err})
 				}
 				clusters = append(clusters, clusterID)
@@ -187,13 +185,13 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 	mentions := func(text string) bool { return err != nil && strings.Contains(err.Error(), text) }
 	switch {
 	case mentions("certificate"):
-		return fmt.Errorf("%w: do both nodes have certificates for the same cluster, "+
-			"and each other's CA in ca.crt?", err)
+		return fmt.Errorf("%w; check that both nodes have certificates for the same cluster "+
+			"and trust each other's CA in ca.crt", err)
 	case mentions("decrypt"):
-		return fmt.Errorf("%w: do both nodes have the same gossip.keys?", err)
+		return fmt.Errorf("%w; check that both nodes use the same gossip.keys", err)
 	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp", "tls:"}, mentions):
-		return fmt.Errorf("%w: is this the gossip address of a node, "+
-			"and do both nodes run with --tls-dir or both without?", err)
+		return fmt.Errorf("%w; check that this is a node's gossip address, "+
+			"and that either both nodes or neither have the tls-dir setting", err)
 	}
 	return err
 }
@@ -203,11 +201,11 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 func Resolve(ctx context.Context, address string) ([]netip.AddrPort, error) {
 	host, portText, err := net.SplitHostPort(address)
 	if err != nil {
-		return nil, fmt.Errorf("%q is not an address of the form host:port", address)
+		return nil, fmt.Errorf("invalid address %q: must have the form host:port", address)
 	}
 	port, err := strconv.ParseUint(portText, 10, 16)
 	if err != nil {
-		return nil, fmt.Errorf("%q has no port from 0 to 65535", address)
+		return nil, fmt.Errorf("invalid address %q: port must be between 0 and 65535", address)
 	}
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", cmp.Or(host, "0.0.0.0"))
 	if err != nil {
@@ -239,13 +237,13 @@ func (g *Gossip) JoinProblem() string {
 	failures := g.joinFailures.Load()
 	switch {
 	case g.Self().GossipAddr == "":
-		return "the name in --advertise-gossip can't be resolved"
+		return "cannot resolve the host name in the advertise-gossip setting"
 	case failures == nil || len(g.config.Join) == 0:
 		return ""
 	case len(*failures) > 0:
-		return "--join: " + describeFailures(*failures)
+		return "join addresses: " + describeFailures(*failures)
 	case g.isAlone():
-		return "--join names only this node"
+		return "the only join address is this node's own"
 	}
 	return ""
 }

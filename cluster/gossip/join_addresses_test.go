@@ -37,7 +37,7 @@ func TestResolve(t *testing.T) {
 	}
 }
 
-const joinWarning = "no node responds at the addresses to join"
+const joinWarning = "no response from any join address"
 
 func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
 	t.Parallel()
@@ -63,7 +63,7 @@ func TestJoinWithoutResponseIsLoggedNowAndThen(t *testing.T) {
 		}
 		cancel()
 		<-done
-		if tries := len(logs.Lines("a node to join did not respond")); tries < 100 {
+		if tries := len(logs.Lines("failed to contact join address")); tries < 100 {
 			t.Errorf("%d tries, want at least 100", tries)
 		}
 	})

@@ -46,7 +46,7 @@ func (w gossipWriter) Write(line []byte) (int, error) {
 		to = slog.LevelWarn
 	}
 	if ctx := context.Background(); w.g.log.Enabled(ctx, to) {
-		w.g.libraryLog.Log(ctx, to, w.g.withNames(message))
+		w.g.libraryLog.Log(ctx, to, w.g.withNames(message)) //nolint:sloglint // The message comes from memberlist.
 	}
 	return len(line), nil
 }

@@ -50,13 +50,13 @@ func (m *Manager) tryBootstrap(ctx context.Context, nodes []peer.Info) error {
 		return waitingError{missingVoters(expect, voters, nodes)}
 	}
 	if m.listeningLeft() > 0 {
-		return waitingError{errors.New("this node first listens for members of an existing cluster")}
+		return waitingError{errors.New("checking for an existing cluster before bootstrapping")}
 	}
 
 	voters = voters[:expect]
 	if first := voters[0]; first.RaftID != m.RaftID() {
 		return waitingError{fmt.Errorf(
-			"node %q at %s will form the cluster: if this persists, ask that node for the reason",
+			"waiting for node %q at %s to bootstrap the cluster; if this persists, check that node's log",
 			first.Name, first.PeerAddr)}
 	}
 	_, err := m.formCluster(ctx, voters, false)
@@ -87,13 +87,13 @@ func missingVoters(expected int, voters, nodes []peer.Info) error {
 	slices.Sort(names)
 
 	reasons := []string{fmt.Sprintf(
-		"%d of the %d expected voters have met (%s): start the others with --bootstrap-expect %d, "+
-			"and with --join and the gossip address of one of these",
+		"found %d of %d expected voters (%s); start the others with bootstrap-expect set to %d "+
+			"and join set to the gossip address of one of these nodes",
 		len(voters), expected, strings.Join(names, ", "), expected)}
 	for _, n := range nodes {
 		if canFormCluster(n) && n.BootstrapExpect != expected {
 			reasons = append(reasons, fmt.Sprintf(
-				"node %q has --bootstrap-expect %d: set %d on all nodes that form the cluster",
+				"node %q has bootstrap-expect set to %d, but all initial voters must use the same value (%d here)",
 				n.Name, n.BootstrapExpect, expected))
 		}
 	}
@@ -108,7 +108,7 @@ func (m *Manager) formCluster(ctx context.Context, voters []peer.Info, forced bo
 		members[i] = v.Member()
 		same := slices.IndexFunc(members[:i], func(s peer.Member) bool { return s.Name == v.Name })
 		if same >= 0 {
-			return vote, fault.Conflictf("two nodes have the name %q (at %s and %s): give each its own --node-id",
+			return vote, fault.Conflictf("duplicate node name %q at %s and %s; set a unique node-id on each",
 				v.Name, members[same].PeerAddr, v.PeerAddr)
 		}
 	}
@@ -123,7 +123,7 @@ func (m *Manager) formCluster(ctx context.Context, voters []peer.Info, forced bo
 	}
 
 	if err := m.bootstrap(ctx, vote); err != nil {
-		incomplete := fault.Conflictf("not all voters have voted, and this node keeps asking them: %w", err)
+		incomplete := fault.Conflictf("not all voters have agreed to bootstrap yet; still retrying: %w", err)
 		return vote, fault.Unknown(incomplete)
 	}
 	return vote, nil
@@ -141,10 +141,10 @@ func (m *Manager) bootstrap(ctx context.Context, vote bootstrapVote) error {
 		return err
 	}
 
-	m.log.Info("a new cluster has formed", "cluster", vote.ClusterID, "voters", len(vote.Voters))
+	m.log.Info("bootstrapped new cluster", "cluster", vote.ClusterID, "voters", len(vote.Voters))
 	if n := len(vote.Voters); n%2 == 0 {
-		m.log.Warn("an even number of voters survives no more failures than one voter less: add a node, or remove one",
-			"voters", n)
+		m.log.Warn("cluster has an even number of voters", "voters", n,
+			"hint", "the extra voter adds no failure tolerance; add or remove a node")
 	}
 	return m.setCluster(vote.ClusterID)
 }
@@ -162,18 +162,18 @@ func (m *Manager) callVoters(ctx context.Context, call rpc.Method[bootstrapVote,
 		// A node responds with ErrNotLeader while it stops, and to calls that are meant for another
 		// node.
 		if errors.Is(err, fault.ErrNotLeader) {
-			return fault.Conflictf("node %q can't be part of a new cluster: "+
-				"it is stopping, or another node responds at its peer address %s; "+
-				"if this persists, correct --peer-addr or --advertise-peer of that node",
+			return fault.Conflictf("cannot bootstrap with node %q: "+
+				"it is shutting down, or a different node is listening on its peer address %s; "+
+				"if this persists, check its peer-addr and advertise-peer settings",
 				voter.Name, voter.PeerAddr)
 		}
 		if errors.Is(err, peer.ErrUnreachable) {
-			return fault.Conflictf("node %q can't be part of a new cluster: %w; "+
-				"if that node runs, check the firewall, and its --peer-addr or --advertise-peer",
+			return fault.Conflictf("cannot bootstrap with node %q: %w; "+
+				"if it is running, check the firewall and its peer-addr and advertise-peer settings",
 				voter.Name, err)
 		}
 		if err != nil {
-			return fault.Conflictf("node %q can't be part of a new cluster: %w", voter.Name, err)
+			return fault.Conflictf("cannot bootstrap with node %q: %w", voter.Name, err)
 		}
 	}
 	return nil
@@ -194,7 +194,7 @@ func (m *Manager) checkVote(ctx context.Context, vote bootstrapVote) error {
 
 func (m *Manager) handleVote(_ context.Context, vote bootstrapVote) (rpc.None, error) {
 	if !slices.ContainsFunc(vote.Voters, func(s peer.Member) bool { return s.RaftID == m.RaftID() }) {
-		return rpc.None{}, errors.New("the node is not one of the voters of that cluster")
+		return rpc.None{}, errors.New("node is not among the proposed initial voters")
 	}
 	return rpc.None{}, m.storeVote(vote)
 }
@@ -207,18 +207,18 @@ func (m *Manager) handleVote(_ context.Context, vote bootstrapVote) (rpc.None, e
 // or has seen one. With force, the nodes form a new cluster even if they have seen other clusters.
 func (m *Manager) InitCluster(ctx context.Context, force bool) (formed api.InitClusterResponse, err error) {
 	if id := m.JoinedCluster(); id != "" {
-		return formed, fault.Conflictf("this node is a member of cluster %s already", id)
+		return formed, fault.Conflictf("this node is already a member of cluster %s", id)
 	}
 	waiting := m.waitingVoters()
 	if len(waiting) == 0 {
-		return formed, fault.Conflictf("only read replicas wait for a cluster, and they can't form one")
+		return formed, fault.Conflictf("cannot bootstrap a cluster: all waiting nodes are read replicas")
 	}
 
 	// The same node forms the cluster, even if two operators ask different nodes.
 	first := waiting[0]
 	formed, err = callInit.Call(ctx, m.peers, first.RaftID, force)
 	if err != nil && first.RaftID != m.RaftID() {
-		err = fault.Conflictf("node %q at %s must form the cluster: %w", first.Name, first.PeerAddr, err)
+		err = fault.Conflictf("ask node %q at %s to bootstrap the cluster: %w", first.Name, first.PeerAddr, err)
 	}
 	return formed, err
 }
@@ -238,7 +238,7 @@ func (m *Manager) handleInit(ctx context.Context, force bool) (formed api.InitCl
 	waiting := m.waitingVoters()
 	self := slices.IndexFunc(waiting, func(n peer.Info) bool { return n.RaftID == m.RaftID() })
 	if self < 0 {
-		return formed, fault.Conflictf("node %q does not wait for a cluster any more", m.peers.Self().Name)
+		return formed, fault.Conflictf("node %q is no longer waiting to join a cluster", m.peers.Self().Name)
 	}
 
 	// This node must be the first voter, because the first voter continues to form the cluster
@@ -263,6 +263,6 @@ func (m *Manager) setCluster(clusterID string) error {
 	if err := m.storeCluster(clusterID); err != nil {
 		return err
 	}
-	m.log.Info("this node is a member of the cluster", "cluster", clusterID)
+	m.log.Info("joined cluster", "cluster", clusterID)
 	return nil
 }

@@ -36,7 +36,7 @@ func (m *Manager) findCluster(ctx context.Context) {
 		if err != nil {
 			m.notFound.Store(&err)
 			if ctx.Err() == nil && reasons.shouldLog(err, time.Now()) {
-				m.log.Warn("this node has no cluster yet and keeps trying", "reason", err)
+				m.log.Warn("not part of a cluster yet; retrying", "reason", err)
 			}
 		}
 		if !concurrent.Sleep(ctx, joinInterval) {
@@ -67,8 +67,8 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	case vote != nil:
 		first := vote.Voters[0]
 		return waitingError{fmt.Errorf(
-			"this node has voted to form cluster %s, and waits for node %q at %s to form it: "+
-				"start that node again, or, if it is lost, empty the data directories of all nodes that have voted",
+			"this node agreed to bootstrap cluster %s and is waiting for node %q at %s to finish; restart that node, "+
+				"or, if it is permanently lost, empty the data directories of all initial voters",
 			vote.ClusterID, first.Name, first.PeerAddr)}
 	case len(members) > 0:
 		return m.joinVia(ctx, members)
@@ -79,14 +79,13 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 		return m.tryBootstrap(ctx, nodes)
 	case m.config.Rejoin.ClusterID != "":
 		return waitingError{fmt.Errorf(
-			"no node of cluster %s has been found, and this node was its member and joins no other: "+
-				"start the other nodes, or, if that cluster is lost, empty the data directory of this node",
+			"this node can only rejoin its previous cluster %s, but found none of its members; "+
+				"start the other nodes, or, if that cluster is permanently lost, empty this node's data directory",
 			m.config.Rejoin.ClusterID)}
 	default:
 		return waitingError{errors.New(
-			"no node of a cluster has been found, and this node has no --bootstrap-expect: " +
-				"start the nodes that --join names, " +
-				"or form a new cluster of all waiting nodes with 'muster cluster init'")}
+			"no existing cluster found, and bootstrap-expect is not set; start the nodes at the join addresses, " +
+				"or bootstrap a new cluster from all waiting nodes with 'muster cluster init'")}
 	}
 }
 
@@ -123,13 +122,13 @@ func membersOf(nodes []peer.Info, clusters ...string) []peer.Info {
 // WaitsFor returns why this node knows no members yet, and what can be done about it.
 func (m *Manager) WaitsFor() string {
 	if id := m.JoinedCluster(); id != "" {
-		return fmt.Sprintf("this node has joined cluster %s, and waits for its leader: "+
-			"if this persists, the leader can't connect to %s; "+
-			"check the firewall, and --peer-addr or --advertise-peer",
+		return fmt.Sprintf("this node joined cluster %s and is waiting to hear from the leader; "+
+			"if this persists, the leader cannot connect to %s, "+
+			"so check the firewall and the peer-addr and advertise-peer settings",
 			id, m.peers.Self().PeerAddr)
 	}
 
-	reason := "this node has no cluster yet: "
+	reason := "this node is not part of a cluster yet: "
 	if err := m.notFound.Load(); err != nil {
 		reason += (*err).Error()
 	} else {
@@ -184,8 +183,9 @@ func (m *Manager) warnLoopback() {
 		other, err := netip.ParseAddrPort(member.PeerAddr)
 		onOtherMachine := err == nil && !other.Addr().IsLoopback()
 		if onOtherMachine && member.RaftID != m.RaftID() {
-			m.log.Warn("this node has a loopback address, which the nodes on other machines can't reach: "+
-				"set --peer-addr, --gossip-addr and --join", "peer", own, "other_node", m.peers.LabelOf(member.RaftID))
+			m.log.Warn("nodes on other machines cannot reach this node's loopback address",
+				"peer", own, "other_node", m.peers.LabelOf(member.RaftID),
+				"hint", "use routable addresses in the peer-addr, gossip-addr and join settings")
 			return
 		}
 	}

@@ -23,9 +23,9 @@ const callJoin rpc.Method[peer.Member, string] = "join"
 func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 	for _, n := range members[1:] {
 		if n.ClusterID != members[0].ClusterID {
-			return fmt.Errorf("--join names nodes of two clusters, %s (%q) and %s (%q): "+
-				"it must name nodes of one cluster only; "+
-				"after 'muster recover', stop the nodes that have the data of the old cluster",
+			return fmt.Errorf("the join addresses lead to two different clusters, %s (node %q) and %s (node %q); "+
+				"list the nodes of only one cluster, "+
+				"and after 'muster recover', stop any node that still has the old cluster's data",
 				members[0].ClusterID, members[0].Name, n.ClusterID, n.Name)
 		}
 	}
@@ -45,8 +45,8 @@ func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 	}
 	if len(errs) == 0 {
 		return waitingError{fmt.Errorf(
-			"cluster %s has no leader that could add this node: start more of its voters, "+
-				"or, if most of them have lost their data, run 'muster recover' on one that has it, such as %q",
+			"cannot join cluster %s because it has no leader; start enough voters to restore quorum, "+
+				"or, if a majority has lost its data, run 'muster recover' on a surviving node such as %q",
 			members[0].ClusterID, members[0].Name)}
 	}
 	return errors.Join(errs...)
@@ -65,18 +65,18 @@ func (m *Manager) handleJoin(ctx context.Context, node peer.Member) (clusterID s
 	if _, err := m.peers.Member(node.RaftID); err != nil && len(m.peers.Members()) >= peer.MaxMembers {
 		m.RefusedJoins.Add(1)
 		return "", fault.Conflictf(
-			"the cluster has reached the limit of %d members: remove one with 'muster cluster remove'",
+			"the cluster has reached the limit of %d members; remove one with 'muster cluster remove'",
 			peer.MaxMembers)
 	}
 	if !m.raft.IsLeader() || m.JoinedCluster() == "" {
 		return "", fault.ErrNotLeader
 	}
 	if err := m.checkJoin(node); err != nil {
-		return "", fmt.Errorf("the cluster refuses this node: %w", err)
+		return "", fmt.Errorf("join request rejected: %w", err)
 	}
 
 	err = m.raft.ChangeMember(ctx, raft.AddNonvoter, node)
-	audit.Log(m.log, slog.LevelInfo, err, "a node has joined",
+	audit.Log(m.log, slog.LevelInfo, err, "node joined",
 		"node", node.Name, "raft_id", node.RaftID, "peer", node.PeerAddr, "by", "itself")
 	return m.JoinedCluster(), err
 }
@@ -87,7 +87,7 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		len(node.PeerAddr) > memberlist.MetaMaxSize
 	malformed := node.Name == "" || peer.ParseMember(node.RaftAddress()) != node
 	if tooLong || malformed {
-		return errors.New("its name, Raft id or address is missing, is too long, or contains / or @")
+		return errors.New("node name, Raft ID or address is missing, too long, or contains / or @")
 	}
 
 	for _, other := range m.leaderView() {
@@ -96,15 +96,15 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		}
 		sameName := other.Name == node.Name || other.CurrentName() == node.Name
 		if sameName && other.FailingFor < replaceAfter {
-			return fmt.Errorf("a live node (%s) has the name %q: start this node with another --node-id; "+
-				"if it replaces that node, it can join when that node has been unreachable for %s",
-				other.RaftID, node.Name, replaceAfter)
+			return fmt.Errorf("the name %q is in use by a live node (%s); set a different node-id, "+
+				"or, to replace that node, wait until it has been unreachable for %s",
+				node.Name, other.RaftID, replaceAfter)
 		}
 	}
 
 	if used := m.raft.SupportedCommands(); node.CommandVersion < used {
 		return fmt.Errorf(
-			"it supports commands up to version %d, and the cluster uses version %d: start a newer muster",
+			"node supports Raft commands up to version %d, but the cluster uses version %d; upgrade Muster on the node",
 			node.CommandVersion, used)
 	}
 	return nil

@@ -1,5 +1,5 @@
-// Package membership decides who is a member of the cluster. It keeps the identity of this node,
-// forms a cluster or joins one, and recovers one that has lost its quorum. On the leader it adds,
+// Package membership manages the cluster's membership. It persists this node's identity, bootstraps
+// or joins a cluster, and recovers a cluster that has lost quorum. On the leader, it also adds,
 // promotes, demotes, replaces and removes members.
 //
 // This package is part of the Muster server. It is not a stable API.
@@ -112,7 +112,7 @@ func (m *Manager) Run(ctx context.Context) {
 // v1.8.0 always returns the index 0, which disables the condition.
 func (m *Manager) lockMembers(ctx context.Context) error {
 	if m.changing.Acquire(ctx, 1) != nil {
-		return fmt.Errorf("%w: the members of the cluster are being changed; try again", fault.ErrConflict)
+		return fmt.Errorf("%w: another membership change is in progress; try again", fault.ErrConflict)
 	}
 	return nil
 }

@@ -149,11 +149,11 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 	case r.ClusterID == v.ClusterID:
 		return nil
 	case r.ClusterID != "":
-		return fault.Conflictf("the node is a member of cluster %s", r.ClusterID)
+		return fault.Conflictf("node is already a member of cluster %s", r.ClusterID)
 	case r.Vote != nil && !r.Vote.equal(v):
-		return fault.Conflictf("the node has voted to form cluster %s", r.Vote.ClusterID)
+		return fault.Conflictf("node has already agreed to bootstrap cluster %s", r.Vote.ClusterID)
 	case blockedBySeenCluster:
-		return fault.Conflictf("the node has seen cluster %s and forms no other beside it. %s",
+		return fault.Conflictf("node previously saw cluster %s and will not bootstrap a second one. %s",
 			strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
 	}
 	return nil
@@ -167,7 +167,7 @@ func (id *Identity) storeSeen(clusterID string) bool {
 	}
 	err := id.change(func(rec *identityRecord) error {
 		if !rec.isNews(clusterID) {
-			return errors.New("the cluster is known")
+			return errors.New("cluster is already known")
 		}
 		rec.SeenClusters = append(slices.Clone(rec.SeenClusters), clusterID)
 		return nil
@@ -200,12 +200,13 @@ func (id *Identity) storeCluster(clusterID string) error {
 	return id.change(func(rec *identityRecord) error {
 		switch {
 		case clusterID == "":
-			return errors.New("the cluster has no id")
+			return errors.New("missing cluster ID")
 		case rec.ClusterID != "" && rec.ClusterID != clusterID:
-			return fmt.Errorf("this node is a member of cluster %s, whose data it has, and can't join %s",
+			return fmt.Errorf("this node holds the data of cluster %s and cannot join cluster %s",
 				rec.ClusterID, clusterID)
 		case rec.Vote != nil && rec.Vote.ClusterID != clusterID:
-			return fmt.Errorf("this node has voted to form cluster %s and can't join %s", rec.Vote.ClusterID, clusterID)
+			return fmt.Errorf("this node agreed to bootstrap cluster %s and cannot join cluster %s",
+				rec.Vote.ClusterID, clusterID)
 		}
 		rec.ClusterID = clusterID
 		rec.Vote = nil
@@ -229,7 +230,7 @@ func (id *Identity) change(edit func(*identityRecord) error) error {
 		err = id.stalls.Watch(id.path, func() error { return datadir.WriteFile(id.path, b) })
 	}
 	if err != nil {
-		err = fmt.Errorf("write this node's identity: %w", err)
+		err = fmt.Errorf("write node identity: %w", err)
 		id.failed(err)
 		return err
 	}
@@ -280,8 +281,8 @@ func decodeIdentity(b []byte) (identityRecord, error) {
 	var file identityFile
 	err := json.Unmarshal(b, &file)
 	if err == nil && file.Format > identityFormat { // The rest of a newer format may have another meaning.
-		return identityRecord{}, fmt.Errorf("has format %d, and this muster supports up to %d: "+
-			"start a newer muster on this data directory", file.Format, identityFormat)
+		return identityRecord{}, fmt.Errorf("uses format %d, but this version of Muster only supports up to %d; "+
+			"upgrade Muster to use this data directory", file.Format, identityFormat)
 	}
 	var rec identityRecord
 	if err == nil {
@@ -289,27 +290,27 @@ func decodeIdentity(b []byte) (identityRecord, error) {
 	}
 	if err != nil {
 		return identityRecord{}, fmt.Errorf("is corrupted (%w): "+
-			"remove this node from the cluster, and let it join again with an empty data directory", err)
+			"remove this node from the cluster and let it rejoin with an empty data directory", err)
 	}
 	return rec, nil
 }
 
 func (f identityFile) record() (rec identityRecord, err error) {
 	if f.Format < 1 {
-		return rec, errors.New("the format is missing")
+		return rec, errors.New("missing format version")
 	}
 	sum, err := checksumOf(f.Node)
 	if err != nil {
 		return rec, err
 	}
 	if sum != f.Checksum {
-		return rec, errors.New("the checksum is wrong")
+		return rec, errors.New("checksum mismatch")
 	}
 	if err := json.Unmarshal(f.Node, &rec); err != nil {
 		return rec, err
 	}
 	if rec.RaftID == "" {
-		return rec, errors.New("the Raft id is missing")
+		return rec, errors.New("missing Raft ID")
 	}
 	return rec, nil
 }

@@ -157,7 +157,7 @@ func TestFailedIdentityWriteStopsTheNode(t *testing.T) {
 
 func TestCorruptedIdentityFilePreventsTheStart(t *testing.T) {
 	t.Parallel()
-	const corrupted, newer = "let it join again", "start a newer muster"
+	const corrupted, newer = "is corrupted", "upgrade Muster"
 	b, err := encodeIdentity(identityRecord{RaftID: "01X", ClusterID: "A"})
 	if err != nil {
 		t.Fatal(err)

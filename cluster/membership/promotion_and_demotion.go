@@ -67,18 +67,17 @@ func (m *Manager) logChange(c change, err error) {
 	log := m.log.With("node", c.member.Name, "raft_id", c.member.RaftID, "by", "leader")
 	switch {
 	case err != nil && !fault.IsUnknown(err):
-		log.Debug("the members could not be changed yet", "change", c.command, "error", err)
+		log.Debug("membership change failed; will retry", "change", c.command, "error", err)
 	case c.command == raft.AddVoter:
-		audit.Log(log, slog.LevelInfo, err, "a node became a voter")
+		audit.Log(log, slog.LevelInfo, err, "promoted node to voter")
 	case c.command == raft.DemoteVoter:
-		audit.Log(log, slog.LevelWarn, err, "an unreachable node has lost its vote, and gets it back when it returns; "+
-			"if it will not return, remove it with 'muster cluster remove'")
+		audit.Log(log, slog.LevelWarn, err, "demoted unreachable node to non-voter",
+			"hint", "it will be promoted again when it returns; if it will not, remove it with 'muster cluster remove'")
 	case c.command == raft.RemoveServer:
-		audit.Log(log, slog.LevelInfo, err,
-			"an unreachable node without a vote was removed, because another node has its name")
+		audit.Log(log, slog.LevelInfo, err, "removed unreachable non-voter replaced by a node with the same name")
 	default:
-		audit.Log(log, slog.LevelInfo, err, "a node has a new address, name or command version",
-			"is", c.member.RaftAddress())
+		audit.Log(log, slog.LevelInfo, err, "updated node address, name or command version",
+			"raft_address", c.member.RaftAddress())
 	}
 }
 

@@ -38,7 +38,7 @@ func OpenRecovery(dir string, log *slog.Logger) (*Recovery, error) {
 	rec := id.record()
 	rec.ClusterID = id.ClusterID() // A node that has only voted to form its cluster may have entries already.
 	if id.isNew || rec.ClusterID == "" {
-		return nil, fmt.Errorf("there is no node of a cluster in %s", dir)
+		return nil, fmt.Errorf("%s is not the data directory of a cluster member", dir)
 	}
 
 	r := &Recovery{dir: dir, identity: id, rec: rec, log: log}
@@ -96,7 +96,7 @@ func (r *Recovery) read() error {
 	}
 
 	if r.last == 0 {
-		return fmt.Errorf("the node in %s has neither a log nor a snapshot: there is nothing to recover", r.dir)
+		return fmt.Errorf("nothing to recover: %s contains neither a Raft log nor a snapshot", r.dir)
 	}
 	return nil
 }
@@ -154,7 +154,7 @@ func (r *Recovery) Recover(applied uint64, machine func(clusterID string) raft.F
 		config, machine(clusterID), r.store.Log(), r.store.Stable(), r.store.Snapshots(), transport, configuration,
 	)
 	if err != nil {
-		return "", fmt.Errorf("make the node the only voter: %w", err)
+		return "", fmt.Errorf("reset Raft configuration to a single voter: %w", err)
 	}
 	return clusterID, nil
 }

@@ -57,7 +57,7 @@ func (m *Manager) handleRemove(ctx context.Context, request removeRequest) (none
 	}
 
 	if member.RaftID == m.RaftID() {
-		if _, err := m.raft.TransferToAny(ctx, "the node is being removed"); err != nil {
+		if _, err := m.raft.TransferToAny(ctx, "node is being removed"); err != nil {
 			return none, err
 		}
 		return none, fault.ErrNotLeader // The caller then asks the new leader.
@@ -65,7 +65,7 @@ func (m *Manager) handleRemove(ctx context.Context, request removeRequest) (none
 
 	name := m.peers.NameOf(member.RaftID)
 	err = m.raft.ChangeMember(ctx, raft.RemoveServer, member)
-	audit.Log(m.log, slog.LevelInfo, err, "a node was removed by request",
+	audit.Log(m.log, slog.LevelInfo, err, "removed node on request",
 		"node", name, "raft_id", member.RaftID, "forced", request.Force, "reason", request.Reason)
 	return none, err
 }
@@ -74,7 +74,7 @@ func (m *Manager) handleRemove(ctx context.Context, request removeRequest) (none
 func (m *Manager) checkQuorumWithout(ctx context.Context, raftID string, force bool) error {
 	name := m.peers.NameOf(raftID)
 	if len(m.peers.Voters()) == 1 {
-		return fmt.Errorf("%w: node %q is the only voter and can't be removed", fault.ErrConflict, name)
+		return fmt.Errorf("%w: node %q is the only voter and cannot be removed", fault.ErrConflict, name)
 	}
 	if force {
 		return nil
@@ -85,9 +85,9 @@ func (m *Manager) checkQuorumWithout(ctx context.Context, raftID string, force b
 	})
 	responded := len(others.Filter(peer.Entry.Responds))
 	if needed := len(others)/2 + 1; responded < needed {
-		return fmt.Errorf("%w: without node %q, %d of %d voters must respond, and %d do: "+
-			"the cluster would lose its quorum; start other nodes again, or remove the dead ones first",
-			fault.ErrConflict, name, needed, len(others), responded)
+		return fmt.Errorf("%w: removing node %q would lose quorum: only %d of the remaining %d voters "+
+			"are reachable, and %d are required; restart the failed nodes or remove them first",
+			fault.ErrConflict, name, responded, len(others), needed)
 	}
 	return nil
 }
@@ -121,13 +121,13 @@ func (m *Manager) watchRemoval(ctx context.Context) {
 
 		if refusal := m.peers.RefusedAsCopy(); refusal != nil {
 			m.setRemoved(ctx, fmt.Sprintf(
-				"%s. Stop this copy. To make a separate cluster of it, run 'muster recover' on it. "+
-					"If it is the original, stop the other process and start this one again",
+				"%s. If this node is the copy, stop it, or run 'muster recover' to turn it into a separate cluster. "+
+					"If it is the original, stop the other process and restart this one",
 				refusal))
 		} else if shouldAsk && m.askRemoved(ctx) {
 			m.setRemoved(ctx, fmt.Sprintf(
 				"this node was removed from cluster %s, and its data is no longer updated. "+
-					"Stop it, or empty its data directory and start it again to let it join as a new node",
+					"Stop it, or restart it with an empty data directory to join as a new node",
 				m.JoinedCluster()))
 		}
 	}
@@ -137,7 +137,7 @@ func (m *Manager) watchRemoval(ctx context.Context) {
 // mistakes a copy for the member while the original restarts.
 func (m *Manager) setRemoved(ctx context.Context, reason string) {
 	m.removed.Store(new(removedError(reason)))
-	m.log.Warn(reason)
+	m.log.Warn("this node is not a cluster member; stopping Raft", "reason", reason)
 	_ = m.raft.Stop(ctx) // The error is returned again when the process stops.
 }
 

@@ -32,7 +32,7 @@ func (id *Identity) RecordCluster(clusterID, from string) {
 	}
 	id.lastSeen.Store(&clusterContact{host: host, at: time.Now()})
 	if id.storeSeen(clusterID) {
-		id.log.Info("this node has seen a cluster: it forms no other beside it", "cluster", clusterID, "from", from)
+		id.log.Info("detected an existing cluster; automatic bootstrap is disabled", "cluster", clusterID, "from", from)
 	}
 }
 
@@ -45,16 +45,16 @@ func (id *Identity) RecordPeerCluster(clusterID, from, call string) {
 }
 
 // seenClusterAdvice says what an operator can do about a node that has seen a cluster.
-const seenClusterAdvice = "To join that cluster, name a running node of it in --join. " +
-	"To form a new one, run 'muster cluster init --force'"
+const seenClusterAdvice = "To join that cluster, add one of its running nodes to the join setting. " +
+	"To bootstrap a new cluster anyway, see 'muster help cluster init'"
 
 // describeSeen says why this node waits after it has seen clusters.
 func (id *Identity) describeSeen(ids []string) error {
-	found := "No node of it responds at the addresses in --join"
+	found := "None of its members responds at the join addresses"
 	if last := id.lastSeen.Load(); last != nil && time.Since(last.at) < recentContact {
-		found = fmt.Sprintf("A node of it runs on %s, but none responds at the addresses in --join. "+
-			"This node may have got the address of a former member", last.host)
+		found = fmt.Sprintf("One of its members is running on %s, but none responds at the join addresses. "+
+			"This node may be reusing the address of a former member", last.host)
 	}
-	return fmt.Errorf("this node has seen cluster %s and forms no other beside it. %s. %s",
+	return fmt.Errorf("this node previously saw cluster %s and will not bootstrap a second one. %s. %s",
 		strings.Join(ids, " and "), found, seenClusterAdvice)
 }

@@ -56,8 +56,8 @@ func (m *Manager) VoteError() error {
 	if m.voteConfirmed.Load() && m.isVoter() {
 		return nil
 	}
-	return fmt.Errorf("%w: this node serves requests, but has no vote yet, so no other node may be stopped: "+
-		"it gets the vote when it is healthy, and all voters respond or have been unreachable for %s",
+	return fmt.Errorf("%w: this node is serving requests but is not a voter yet, so do not stop another node; "+
+		"it will be promoted once it is healthy and every voter either responds or has been unreachable for %s",
 		fault.ErrNotReady, replaceAfter)
 }
 

@@ -35,7 +35,7 @@ func (d *Directory) admit(ctx context.Context, from Process, call string) error 
 	// if the sender is the leader, because this node may then have missed that the sender has
 	// joined.
 	if _, leader := d.raft.LeaderWithID(); leader != "" && string(leader) != from.RaftID {
-		return errors.New("the node is not a member of the cluster")
+		return errors.New("sender is not a member of the cluster")
 	}
 	return nil
 }

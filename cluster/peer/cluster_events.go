@@ -55,6 +55,7 @@ func (l *eventLog) add(about Entry, event api.ClusterEvent) api.ClusterEvent {
 func (l *eventLog) recordResult(before, after Entry, entries map[string]Entry) {
 	log := func(level slog.Level, message string, args ...any) {
 		if entries[l.self].Leads() && after.RaftID != l.self {
+			//nolint:sloglint // The callers pass constants.
 			l.log.With("node", after.CurrentName()).Log(context.Background(), level, message, args...)
 		}
 	}
@@ -72,14 +73,14 @@ func (l *eventLog) recordResult(before, after Entry, entries map[string]Entry) {
 			Reason:   DescribeError(after.Err),
 			LastSeen: after.RespondedAt.UTC(),
 		})
-		log(slog.LevelWarn, "a node does not respond", "error", DescribeError(after.Err))
+		log(slog.LevelWarn, "node is unreachable", "error", DescribeError(after.Err))
 	}
 	if returned {
-		log(slog.LevelInfo, "a node responds again")
+		log(slog.LevelInfo, "node is reachable again")
 	}
 	if after.Status.Stopping && !before.Status.Stopping {
 		l.add(after, api.ClusterEvent{Type: api.EventStopped, Version: after.Status.Version})
-		log(slog.LevelInfo, "a node has stopped")
+		log(slog.LevelInfo, "node shut down")
 	}
 
 	isLeader := after.Leads() && after.Status.Leader == after.RaftID

@@ -85,9 +85,9 @@ func (d *Directory) check(ctx context.Context, p Process, m Member) error {
 	}
 
 	d.processes[p.RaftID] = running
-	d.log.Warn("a process with a copy of the data directory of a running node is refused: stop that process",
-		"node", m.Name, "peer", m.PeerAddr, "copy", p.Addr)
-	err = fault.Conflictf("this process uses a copy of the data directory of node %s, which runs at %s",
+	d.log.Warn("rejected process using a copy of a running node's data directory",
+		"node", m.Name, "peer", m.PeerAddr, "copy", p.Addr, "hint", "stop the process that is using the copy")
+	err = fault.Conflictf("this process is using a copy of the data directory of node %s, which is running at %s",
 		m.Name, m.PeerAddr)
 	d.copies[p.RaftID] = refusedCopy{process: p, err: err}
 	return err
@@ -115,7 +115,7 @@ func (d *Directory) askProcess(ctx context.Context, at Address) (Process, error)
 	}
 	p, err := callProcess.Send(ctx, send, rpc.None{})
 	if err == nil && p.RaftID != at.RaftID {
-		return Process{}, fmt.Errorf("the response from %s does not confirm node %s", at.HostPort, at.RaftID)
+		return Process{}, fmt.Errorf("process at %s did not identify itself as node %s", at.HostPort, at.RaftID)
 	}
 	return p, err
 }

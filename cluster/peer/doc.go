@@ -1,12 +1,12 @@
-// Package peer connects the nodes of a cluster, and keeps one table of what they report.
-// It has three layers:
+// Package peer connects the nodes of a cluster and tracks the status that each one reports. It has
+// three layers:
 //
-//   - A [Port] carries the connections of Raft and the calls between nodes, which use HTTP/2. Each
-//     connection and call names the cluster and the node that it is meant for, and any other node
-//     refuses it. Package cluster/rpc gives the calls their types.
-//   - A [Directory] knows the members, and calls them by their Raft ids.
-//   - A [Table] has the last status of each member.
-//     All decisions about the health of other nodes are made from it.
+//   - A [Port] carries Raft connections and the HTTP/2-based RPCs between nodes. Every connection
+//     and RPC identifies its intended cluster and node, and any other node rejects it. The
+//     cluster/rpc package adds typed requests and responses.
+//   - A [Directory] tracks the members and routes RPCs to them by Raft ID.
+//   - A [Table] holds the latest status of each member. All decisions about the health of other
+//     nodes are based on it.
 //
 // This package is part of the Muster server. It is not a stable API.
 package peer

@@ -91,7 +91,7 @@ func (e Entry) ownHealth(leader Entry) Health {
 	case auth.IsTLSError(e.Err):
 		// Only a running process can fail a handshake. This case comes first, because the last
 		// status may be outdated.
-		problem := DescribeError(e.Err) + "; check the certificates and ca.crt of the nodes"
+		problem := DescribeError(e.Err) + "; check the nodes' certificates and ca.crt"
 		return Health{State: api.NodeUnhealthy, Problem: problem}
 	case s.Stopping:
 		return Health{State: api.NodeStopped}
@@ -125,7 +125,7 @@ func (v View) worstConnected(leader string) (worst string, faults []string) {
 	return worst, faults
 }
 
-const unknownLink = "the link has not been tried yet"
+const unknownLink = "connectivity has not been tested yet"
 
 // linkFaults describes each link between a member and a voter that does not work, or is an
 // [unknownLink].
@@ -134,7 +134,7 @@ func (v View) linkFaults(e Entry) (faults []string) {
 		if err, known := from.Status.Links[to.RaftID]; !known {
 			faults = append(faults, unknownLink)
 		} else if err != "" {
-			text := fmt.Sprintf("%s can't connect to %s: %s", from.CurrentName(), to.CurrentName(), err)
+			text := fmt.Sprintf("%s cannot connect to %s: %s", from.CurrentName(), to.CurrentName(), err)
 			faults = append(faults, text)
 		}
 	}
@@ -180,9 +180,9 @@ func DescribeError(err error) string {
 	case auth.IsTLSError(err):
 		return "TLS: " + err.Error()
 	case errors.Is(err, context.DeadlineExceeded):
-		return "no response in time"
+		return "request timed out"
 	case errors.Is(err, fault.ErrNotLeader): // see [Port.serveCall]
-		return "it is stopping, or another node has its address"
+		return "node is shutting down, or a different node now has its address"
 	}
 	return err.Error()
 }

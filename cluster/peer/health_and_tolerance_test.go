@@ -57,7 +57,7 @@ func TestHealthAndFailureTolerance(t *testing.T) {
 		{"unknown link", func(v View) { delete(v[0].Status.Links, "n1") }, "n1 catching_up", 1},
 		{
 			"link between followers", func(v View) { v[1].Status.Links["n2"] = "lost" },
-			"n2 unhealthy n1 can't connect to n2: lost", 1,
+			"n2 unhealthy n1 cannot connect to n2: lost", 1,
 		},
 		{"closed port", func(v View) {
 			v[2].Status.Links["n1"], v[5].Status.Links["n1"], v[3].Status.Links["n1"] = "a", "b", "c"

@@ -16,7 +16,7 @@ const ProbeBytes = 10 << 10
 // errLargeMessagesLost describes a path that drops large packets, such as a tunnel with a wrong
 // MTU.
 var errLargeMessagesLost = errors.New(
-	"small messages pass, but large ones get no response in time: check the MTU and the bandwidth")
+	"small messages get through but large ones time out; check the MTU and available bandwidth")
 
 func handleEcho(_ context.Context, request []byte) ([]byte, error) { return request, nil }
 

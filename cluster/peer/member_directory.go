@@ -111,7 +111,7 @@ func (d *Directory) Members() []Member {
 func (d *Directory) Member(raftID string) (Member, error) {
 	m, ok := FindMember(d.Members(), raftID)
 	if !ok {
-		return m, fmt.Errorf("%w: the cluster has no node %q", fault.ErrNodeNotFound, raftID)
+		return m, fmt.Errorf("%w: %q is not a member of the cluster", fault.ErrNodeNotFound, raftID)
 	}
 	return m, nil
 }
@@ -142,7 +142,7 @@ func (d *Directory) find(raftID string) (m Member, isMember bool) {
 func (d *Directory) receiver(ctx context.Context, raftID string) (Address, error) {
 	m, isMember := d.find(raftID)
 	if m.RaftID == "" {
-		return Address{}, fmt.Errorf("%w: node %s is unknown", ErrUnreachable, raftID)
+		return Address{}, fmt.Errorf("node %s %w: address unknown", raftID, ErrUnreachable)
 	}
 	to := m.address()
 	if isMember {

@@ -108,7 +108,7 @@ const maxUnusedConnections = 128
 func Open(ctx context.Context, c Config) (*Port, error) {
 	listener, err := c.Network.Listen(ctx, c.Listen)
 	if err != nil {
-		return nil, fmt.Errorf("open the peer port: %w", err)
+		return nil, fmt.Errorf("listen on peer port: %w", err)
 	}
 
 	p := &Port{
@@ -178,7 +178,7 @@ func (p *Port) accept() {
 			return
 		}
 		if err != nil {
-			p.config.Log.Warn("the peer port could not accept a connection", "error", err)
+			p.config.Log.Warn("failed to accept peer connection", "error", err)
 			time.Sleep(50 * time.Millisecond) // There are probably no free file descriptors.
 			continue
 		}

@@ -122,7 +122,7 @@ func TestPeerPortSurvivesAcceptErrors(t *testing.T) {
 		if _, err := p.raft.Accept(); err != nil {
 			t.Error(err)
 		}
-		if n := strings.Count(logs.String(), "could not accept"); n != 3 {
+		if n := strings.Count(logs.String(), "failed to accept"); n != 3 {
 			t.Errorf("%d warnings, want 3", n)
 		}
 	})

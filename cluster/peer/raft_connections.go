@@ -67,7 +67,7 @@ func (p *Port) handshake(conn net.Conn, uncount func()) {
 	}
 	refused := err != nil || !meantForThisNode || ownCluster == ""
 	if refused {
-		p.config.Log.Debug("a Raft connection was refused",
+		p.config.Log.Debug("rejected Raft connection",
 			"from", conn.RemoteAddr(), "cluster", clusterID, "own_cluster", ownCluster,
 			"to", raftID, "own_id", p.config.RaftID, "error", err)
 		_ = conn.Close()

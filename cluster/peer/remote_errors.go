@@ -36,7 +36,7 @@ func EncodeError(err error) EncodedError {
 func decodeError(b []byte) error {
 	e := new(EncodedError)
 	if err := json.Unmarshal(b, e); err != nil {
-		return fmt.Errorf("%w that can be read: %w", ErrNoResponse, err)
+		return fmt.Errorf("%w: malformed error reply: %w", ErrNoResponse, err)
 	}
 	return e.Decode()
 }

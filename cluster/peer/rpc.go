@@ -17,10 +17,10 @@ import (
 
 var (
 	// ErrUnreachable means that there was no connection to send a call on. Nothing was done.
-	ErrUnreachable = errors.New("can't be reached")
+	ErrUnreachable = errors.New("is unreachable")
 
 	// ErrRefused means that the other node takes no calls from this process. Nothing was done.
-	ErrRefused = errors.New("refuses this node")
+	ErrRefused = errors.New("rejected this node")
 
 	// ErrNoResponse means that a call was sent and no complete response came. The other node may
 	// have handled the call.
@@ -33,7 +33,7 @@ var (
 // call has not reached one: it was too large or unknown, or the node was overloaded.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
 	if len(request) > maxRequest {
-		return nil, fmt.Errorf("call node %s: the request has %d bytes, and the limit is %d",
+		return nil, fmt.Errorf("call node %s: request size of %d bytes exceeds the limit of %d",
 			to.HostPort, len(request), maxRequest)
 	}
 
@@ -64,7 +64,7 @@ func (p *Port) Call(ctx context.Context, to Address, name string, request []byte
 	case err != nil:
 		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
 	case len(received) > maxResponse:
-		return nil, fmt.Errorf("call node %s: %w that can be read: it has more than %d bytes",
+		return nil, fmt.Errorf("call node %s: %w: reply exceeds the limit of %d bytes",
 			to.HostPort, ErrNoResponse, maxResponse)
 	case response.StatusCode == http.StatusOK:
 		return received, nil
@@ -81,7 +81,7 @@ func (p *Port) CallLocal(ctx context.Context, name string, request []byte) ([]by
 	if handler := p.handlers[name]; handler != nil {
 		return handler(ctx, request)
 	}
-	return nil, fmt.Errorf("no such call between nodes: %s", name)
+	return nil, fmt.Errorf("unknown peer RPC: %s", name)
 }
 
 const (
@@ -193,7 +193,7 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 	ownCluster := p.config.ClusterID()
 	bothHaveCluster := theirCluster != "" && ownCluster != ""
 	if bothHaveCluster && theirCluster != ownCluster {
-		err := fmt.Errorf("it belongs to cluster %s, not to %s", ownCluster, theirCluster)
+		err := fmt.Errorf("cluster ID mismatch: receiver is in cluster %s, sender is in %s", ownCluster, theirCluster)
 		writeWrongNode(w, http.StatusForbidden, err)
 		return
 	}
@@ -207,7 +207,7 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 
 	handler := p.handlers[name]
 	if handler == nil || r.Method != http.MethodPost {
-		writeError(w, http.StatusNotFound, fmt.Errorf("no such call between nodes: %s %s", r.Method, r.URL.Path))
+		writeError(w, http.StatusNotFound, fmt.Errorf("unknown peer RPC: %s %s", r.Method, r.URL.Path))
 		return
 	}
 	if err := p.config.Admit(r.Context(), from, name); err != nil {
@@ -215,7 +215,7 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if !p.startHandler() {
-		writeError(w, http.StatusMisdirectedRequest, errors.New("this node is stopping"))
+		writeError(w, http.StatusMisdirectedRequest, errors.New("this node is shutting down"))
 		return
 	}
 	defer p.running.Done()

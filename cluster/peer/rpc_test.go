@@ -40,7 +40,7 @@ func TestCallReturnsTheResponseOrTheError(t *testing.T) {
 			t.Errorf("a node that is not the leader: %v", err)
 		}
 		for name, message := range map[string]string{
-			"fail": "the disk is full", "larger": "more than", "no such": "no such call between nodes",
+			"fail": "the disk is full", "larger": "exceeds the limit", "no such": "unknown peer RPC",
 		} {
 			_, err := k.call(t, name, nil)
 			nothingDone := errors.Is(err, fault.ErrNotLeader) || errors.Is(err, ErrUnreachable)

@@ -1,10 +1,10 @@
-// Package rpc gives the calls between nodes their types.
-// A [Method] is declared once, and both sides use that declaration:
+// Package rpc provides typed RPCs between nodes. Each [Method] is declared once, and the client and
+// the server share that declaration:
 //
 //	const callTerm rpc.Method[rpc.None, uint64] = "term"
 //
-// Package cluster/peer carries the bytes over the network, and package node/memlog carries them in
-// memory. All functions can be called concurrently.
+// The cluster/peer package provides the network transport, and node/memlog provides an in-memory
+// one. All functions are safe for concurrent use.
 package rpc
 
 import (
@@ -46,7 +46,7 @@ func (m Method[Request, Response]) Handle(s Server, handler func(context.Context
 	s.Handle(string(m), func(ctx context.Context, encoded []byte) ([]byte, error) {
 		var request Request
 		if err := decode(encoded, &request); err != nil {
-			return nil, fmt.Errorf("can't read the request of the call %q: %w", m, err)
+			return nil, fmt.Errorf("decode request for RPC %q: %w", m, err)
 		}
 		response, err := handler(ctx, request)
 		if err != nil {
@@ -79,7 +79,7 @@ func (m Method[Request, Response]) Send(
 		return response, err
 	}
 	if err := decode(encoded, &response); err != nil {
-		return response, fault.Unknown(fmt.Errorf("can't read the response to the call %q: %w", m, err))
+		return response, fault.Unknown(fmt.Errorf("decode response to RPC %q: %w", m, err))
 	}
 	return response, nil
 }

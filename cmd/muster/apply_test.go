@@ -74,7 +74,7 @@ register    redis     b   127.0.0.1:2  -
 
 func TestApplyWithOneWrongFieldChangesNothing(t *testing.T) {
 	addr, dir := serveCluster(t), t.TempDir()
-	run(t, addr, "apply -f", dir).wantError(exitUsage, "has no .yaml")
+	run(t, addr, "apply -f", dir).wantError(exitUsage, "no .yaml")
 	testutil.WriteFile(t, dir+"/a.yaml", databases)
 	testutil.WriteFile(t, dir+"/b.yml", "owner: b\ninstances: [{service: b, address: localhost, prot: 1}]")
 	wantNoWrite(t, addr, "", func() { run(t, addr, "apply -f", dir).wantError(exitUsage, "b.yml, line 2: prot") })
@@ -90,7 +90,7 @@ func TestApplyPrunesOnlyItsOwnInstances(t *testing.T) {
 		applyText(t, addr, empty, "").wantOutput("--prune would deregister it", "0 changes")
 		applyText(t, addr, other, "--prune").wantError(exitConflict, "by file:databases", "both owners with --prune")
 	})
-	applyText(t, addr, empty+"---\n"+other, "--prune").wantOutput("moves from file:databases", "2 changes")
+	applyText(t, addr, empty+"---\n"+other, "--prune").wantOutput("moved from file:databases", "2 changes")
 	applyText(t, addr, strings.Replace(other, "port: 2", "port: 3", 1), "").wantOutput("port: 2 -> 3")
 	applyText(t, addr, "owner: other\npolicies: {}", "--prune").wantOutput("0 changes")
 	waitForInstance(t, addr, "postgres", "a", false)
@@ -105,7 +105,7 @@ func TestApplyFailsUntilItOwnsAllEntries(t *testing.T) {
 	for _, test := range []struct{ other, advice, takeOver string }{
 		{"--id b --port 9", "muster deregister redis b", "deregister redis b"},
 		{"--id c --port 2", "muster deregister redis c", "deregister redis c"},
-		{"--id b --port 2 --ttl 1h", "stop what sends its heartbeats", "deregister redis b"},
+		{"--id b --port 2 --ttl 1h", "sends its heartbeats", "deregister redis b"},
 		{
 			"--id b --port 2", "--meta muster.owner=file:databases",
 			register + "--id b --port 2 --meta muster.owner=file:databases",
@@ -152,7 +152,7 @@ func TestRegisterWarnsAboutKeptInstances(t *testing.T) {
 	defer kept.stop(exitOK)
 	kept.stdout.waitFor(t, "registered")
 	for _, test := range [][2]string{
-		{"web --ttl 1h", ""}, {"web --tag x", "will be undone"}, {"redis --id b", "file:databases"}, {"new", ""},
+		{"web --ttl 1h", ""}, {"web --tag x", "be reverted"}, {"redis --id b", "file:databases"}, {"new", ""},
 	} {
 		got := run(t, addr, "register --address 127.0.0.1 --port 1 "+test[0]).stderr
 		if !strings.Contains(got, test[1]) || (test[1] == "" && got != "") {

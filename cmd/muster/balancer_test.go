@@ -87,13 +87,13 @@ func TestDoctorBehindABalancer(t *testing.T) {
 		stopped   []string // addresses that the balancer uses too
 		want      string
 	}{
-		"nodes can be reached":   {advertise: func([]string) {}, want: "all nodes respond\n"},
-		"nodes can't be reached": {advertise: hide, want: "all nodes respond through --addr"},
+		"nodes can be reached":   {advertise: func([]string) {}, want: "all nodes are reachable\n"},
+		"nodes can't be reached": {advertise: hide, want: "all nodes are reachable through --addr"},
 		"address without a node": {
-			advertise: hide, stopped: []string{"http://127.0.0.1:1"}, want: "all nodes respond through --addr",
+			advertise: hide, stopped: []string{"http://127.0.0.1:1"}, want: "all nodes are reachable through --addr",
 		},
 		"nodes share one address": {
-			advertise: func(urls []string) { urls[1], urls[2] = urls[0], urls[0] }, want: "all nodes respond\n",
+			advertise: func(urls []string) { urls[1], urls[2] = urls[0], urls[0] }, want: "all nodes are reachable\n",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -114,7 +114,7 @@ func TestBodyLimitOfAProxyIsNamed(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "snapshot")
 	run(t, serveCluster(t), "snapshot save", file).wantSuccess()
 	got := run(t, proxy, "snapshot restore", file)
-	got.wantError(exitFailed, "a proxy at "+proxy, "raise its limit")
+	got.wantError(exitFailed, "proxy at "+proxy, "client_max_body_size")
 	if strings.Contains(got.stderr, "may ") {
 		t.Errorf("got %q, want no doubt about the outcome", got.stderr)
 	}

@@ -28,9 +28,9 @@ func TestClusterEvents(t *testing.T) {
 	addr := serveNode(t, m).URL
 	r := run(t, addr, "cluster events --since 12h --limit 3").wantSuccess()
 	for _, want := range []string{
-		"1 election, 1 start of nodes, 1 after a crash\n",
-		"n1    started with version v2 instead of v1; it had announced no stop, and last responded at ",
-		"n2    became the leader in term 8: the leader n1 was lost\n",
+		"1 election, 1 node start (1 after a crash)\n",
+		"n1    started with version v2 (previously v1); it did not shut down cleanly and last responded at ",
+		"n2    became the leader in term 8: previous leader n1 was lost\n",
 		"n3    stopped; version v1\n",
 	} {
 		if !strings.Contains(r.stdout, want) {
@@ -38,13 +38,13 @@ func TestClusterEvents(t *testing.T) {
 		}
 	}
 	run(t, addr, "cluster events --since yesterday").wantError(exitUsage, "since")
-	run(t, addr, "cluster events --since 1h --until 2h").wantError(exitUsage, "is before since")
+	run(t, addr, "cluster events --since 1h --until 2h").wantError(exitUsage, "earlier than since")
 }
 
 func TestDescribeEvent(t *testing.T) {
 	at := time.Date(2026, 9, 21, 2, 50, 31, 0, time.Local)
 	for want, event := range map[string]api.ClusterEvent{
-		"lost its vote":                         {Type: "lost_vote"},
+		"demoted to non-voter":                  {Type: "lost_vote"},
 		"is unreachable: refused":               {Type: "node_unreachable", Reason: "refused"},
 		"last responded at 2026-09-21 02:50:31": {Type: "node_unreachable", LastSeen: at},
 	} {

@@ -62,7 +62,7 @@ func (fixedAdmin) RemoveNode(_ context.Context, name string, force bool, _ strin
 
 func TestCluster(t *testing.T) {
 	run(t, serveCluster(t, withFixedAdmin), "cluster").want(exitOK, `
-The cluster works, but does not survive the failure of a node: it has 2 voters, and needs 3 for that.
+The cluster is available but cannot tolerate a node failure: it has 2 voters, and fault tolerance requires at least 3.
 
 cluster C1, leader n1, term 3, commit index 42
 
@@ -103,7 +103,7 @@ func TestClusterInit(t *testing.T) {
 	addr := serveCluster(t, withFixedAdmin)
 	run(t, addr, "cluster init").wantError(exitConflict, "the node has seen cluster C0")
 	run(t, addr, "cluster init --force").
-		want(exitOK, "n1, n2 formed the new cluster C1; any other nodes join it by themselves\n")
+		want(exitOK, "n1, n2 formed new cluster C1; any other nodes will join automatically\n")
 }
 
 // A node without a cluster has no leader and no other nodes to show.
@@ -124,7 +124,7 @@ func TestClusterTransferAndRemove(t *testing.T) {
 	run(t, addr, "cluster remove n3").want(exitOK, "removed n3 (R1)\n")
 	run(t, addr, "cluster remove n1").wantError(exitConflict, "would lose its quorum")
 	run(t, addr, "cluster remove n1 --force").want(exitOK, "removed n1 (R1)\n")
-	run(t, addr, "cluster remove").wantError(exitUsage, "NODE is missing")
+	run(t, addr, "cluster remove").wantError(exitUsage, "missing NODE")
 }
 
 func TestClusterSummary(t *testing.T) {
@@ -141,47 +141,48 @@ func TestClusterSummary(t *testing.T) {
 	}{
 		{
 			api.Cluster{Writes: works, FailureTolerance: 1, Nodes: []api.Node{healthy, healthy, healthy}},
-			"The cluster works and survives the failure of 1 more node.",
+			"The cluster is available and can tolerate 1 more node failure.",
 		},
 		{
 			api.Cluster{Writes: works, FailureTolerance: 2, Nodes: []api.Node{healthy, stopped}},
-			"The cluster works and survives the failure of 2 more nodes.\n" +
-				"n4 has been stopped since 2026-09-21 02:50:31. Start it again.",
+			"The cluster is available and can tolerate 2 more node failures.\n" +
+				"n4 has been stopped since 2026-09-21 02:50:31. Restart it.",
 		},
 		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy, healthy, down}},
-			"The cluster works, but does not survive another failure.\n" +
+			"The cluster is available but cannot tolerate another node failure.\n" +
 				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check the firewall and its peer " +
 				"address n3:7301. " +
-				"If it is lost, replace it with a new node.",
+				"If it is permanently lost, replace it with a new node.",
 		},
 		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy, healthy, behind}},
-			"The cluster works, but does not survive another failure.\n" +
+			"The cluster is available but cannot tolerate another node failure.\n" +
 				"n5 is catching up. Do not stop another node until it is done.",
 		},
 		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy, blocked}},
-			"The cluster works, but does not survive another failure.\n" +
+			"The cluster is available but cannot tolerate another node failure.\n" +
 				"n6 is unhealthy: n1 can't connect to n6.",
 		},
 		{
 			api.Cluster{Writes: works, Nodes: []api.Node{healthy}},
-			"The cluster works, but does not survive the failure of a node: it has 1 voter, and needs 3 for that.",
+			"The cluster is available but cannot tolerate a node failure: it has 1 voter, " +
+				"and fault tolerance requires at least 3.",
 		},
 		{
 			api.Cluster{
 				Writes: api.Writes{Reason: "no leader can be reached: start n3"}, LeaderSince: since,
 				Nodes: []api.Node{down},
 			},
-			"This node has had no leader since 2026-09-21 02:50:31. Writes fail: no leader can be " +
+			"This node has had no leader since 2026-09-21 02:50:31. Writes are failing: no leader can be " +
 				"reached: start n3.\n" +
 				"n3 has been unreachable since 2026-09-21 02:50:31. Start it, or check the firewall and its peer " +
 				"address n3:7301.",
 		},
 		{
 			api.Cluster{Writes: api.Writes{Reason: "n1 can't be reached"}, Leader: "n1", Nodes: []api.Node{healthy}},
-			"Writes through this node fail: n1 can't be reached.",
+			"Writes through this node are failing: n1 can't be reached.",
 		},
 	} {
 		test.cluster.ID = "C1"

@@ -114,7 +114,7 @@ func TestDevExitsWhenNodeFails(t *testing.T) {
 	failed.failed <- errors.New("input/output error")
 	startNode, _ := startStubs(newStubServer(), failed, newStubServer())
 	r := runCLI(t, program{startNode: startNode}, "dev --http-port 0")
-	if r.status != exitFailed || !strings.Contains(r.stderr, "node n2 can't continue: input/output error") {
+	if r.status != exitFailed || !strings.Contains(r.stderr, "node n2 cannot continue: input/output error") {
 		t.Errorf("exit status %d, want 1 and the error of n2: %s", r.status, r.stderr)
 	}
 }

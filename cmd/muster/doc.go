@@ -1,9 +1,9 @@
-// Command muster runs nodes of the registry (server, dev) and is the command line client for a
-// cluster (register, discover and others).
+// Muster runs registry nodes (server, dev) and is the command-line client for a cluster (register,
+// discover and other commands).
 //
-// main.go has the tree of commands. Each group of the help is a package with the flags and the
-// output of its commands, and the package cli has what all commands share.
+// The command tree is defined in main.go. Each command group in the help output is implemented by
+// its own package, and package cli contains the code that all commands share.
 //
-// The tests that run command lines are in this package, for all groups, because each further test
-// binary that links the server takes several seconds to build.
+// The command-line tests for all groups live in this package, because every additional test binary
+// that links the server takes several seconds to build.
 package main

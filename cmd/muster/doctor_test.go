@@ -41,7 +41,7 @@ func TestDoctorWarnsOfMixedDefaultWeights(t *testing.T) {
 		run(t, addr, "register --address 10.0.0.7 "+line).wantSuccess()
 	}
 	got := run(t, addr, "doctor").wantSuccess().stdout
-	for _, want := range []string{"WARNING  weights", "100, in mixed\n", "set Weights.Passing to 100"} {
+	for _, want := range []string{"WARNING  weights", "affected services: mixed\n", "set Weights.Passing to 100"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("got\n%s\nwant %q", got, want)
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 )
 
 func TestExitStatusOfProblems(t *testing.T) {
@@ -47,10 +48,10 @@ func TestExitStatusOfProblems(t *testing.T) {
 			}
 		})
 	}
-	p := api.NewProblem(api.CodeNoLeader, "no leader any more (it is unknown whether the write was applied)")
+	p := api.NewProblem(api.CodeNoLeader, "no leader any more (the write may or may not have been applied)")
 	p.Outcome = api.OutcomeUnknown
 	run(t, serveProblem(t, p), "deregister payments p1").
-		wantError(exitNoLeader, "unknown whether the write was applied")
+		wantError(exitNoLeader, fault.ErrOutcomeUnknown.Error())
 }
 
 func TestConnectionErrors(t *testing.T) {
@@ -58,7 +59,7 @@ func TestConnectionErrors(t *testing.T) {
 	run(t, a+","+b, "services").wantError(exitUnreachable, a+", "+b+": connection refused", "--addr")
 	run(t, "http://"+listen(t).Addr().String(), "services --timeout 50ms").wantError(exitTimeout, "timed out")
 	other := serveHandler(t, nethttp.NotFound)
-	run(t, other, "services").wantError(exitFailed, other, "HTTP 404", "is it one?")
+	run(t, other, "services").wantError(exitFailed, other, "HTTP 404", "Muster node")
 }
 
 func TestUsageErrors(t *testing.T) {
@@ -66,14 +67,14 @@ func TestUsageErrors(t *testing.T) {
 	for line, message := range map[string]string{
 		"nosuch":                           `unknown command "nosuch"`,
 		"services extra":                   `unexpected argument "extra"`,
-		"discover":                         "SERVICE is missing",
-		"deregister payments":              "ID is missing",
+		"discover":                         "missing SERVICE",
+		"deregister payments":              "missing ID",
 		"discover ..":                      `SERVICE: ".." is not a valid name`,
 		"discover payments --status well":  "must be healthy, unhealthy, unknown or any",
 		"discover payments --meta version": "must have the form key=value",
-		"register payments --address a":    "--port is missing",
+		"register payments --address a":    "--port is required",
 
-		"register payments --address a --port x": `--port: invalid value "x": must be a whole decimal number`,
+		"register payments --address a --port x": `--port: invalid value "x": must be a decimal integer`,
 
 		"register payments --address a --port 99999":            "port",
 		"register p --address a --port 1 --id .x":               `--id: ".x" is not a valid name`,
@@ -87,30 +88,30 @@ func TestUsageErrors(t *testing.T) {
 		"health payments p1 ill":                                `invalid status "ill"`,
 		"maintenance payments p1 maybe":                         `invalid argument "maybe": must be on or off`,
 		"maintenance payments p1 off --reason x":                "--reason can only be used with 'on'",
-		"run web":                                               "there is nothing to do",
-		"run web --port 80 --":                                  "the command is missing",
-		"run web sh --port 80":                                  "the command is missing",
+		"run web":                                               "nothing to do",
+		"run web --port 80 --":                                  "missing command",
+		"run web sh --port 80":                                  "missing command",
 		"run --port 80 -- sh":                                   "SERVICE",
 		"run web --check-tcp -- sh":                             "--port",
-		"watch":                                                 "SERVICE is missing",
-		"watch payments --all":                                  "--all can't be combined with services",
+		"watch":                                                 "missing SERVICE",
+		"watch payments --all":                                  "--all cannot be combined",
 		"watch ..":                                              `SERVICE: ".." is not a valid name`,
 		"watch payments --status sick":                          "--status",
 		"watch payments --filter nosuch==1":                     "nosuch",
 		"watch payments --consistent":                           "--consistent",
 		"watch payments --addr ftp://x":                         "--addr",
 		"services -o xml":                                       "must be table, json or yaml",
-		"services --addr ftp://x":                               `"ftp://x" is not a node address`,
-		"services --addr http://h:1?v1":                         "no user, query or fragment",
-		"server":                                                "--data-dir is missing",
+		"services --addr ftp://x":                               `node address "ftp://x"`,
+		"services --addr http://h:1?v1":                         `node address "http://h:1?v1"`,
+		"server":                                                "--data-dir",
 		"server --data-dir x --addr http://h":                   "--addr has no effect on 'muster server'",
 		"server --data-dir x --log-level loud":                  "must be debug, info, warn or error",
-		"server --data-dir x --nonvoter":                        "--nonvoter needs --join",
-		"server --data-dir x --peer-addr 127.0.0.1":             "does not have the form host:port",
+		"server --data-dir x --nonvoter":                        "--nonvoter requires --join",
+		"server --data-dir x --peer-addr 127.0.0.1":             "host:port",
 
-		"server --data-dir x --peer-addr 0.0.0.0:7301": "set the address for other nodes with --advertise-peer",
+		"server --data-dir x --peer-addr 0.0.0.0:7301": "set --advertise-peer",
 
-		"dev --nodes 10": "--nodes must be 1 to 9",
+		"dev --nodes 10": "--nodes 10: must be between 1 and 9",
 		"register p --address a --port 1 --weight 0":               "use 'muster maintenance'",
 		"register p --address a --port 1 --id=":                    "--id must not be empty",
 		"register p --address a --port 1 --check-tcp --interval 0": "--interval must not be 0",
@@ -120,7 +121,7 @@ func TestUsageErrors(t *testing.T) {
 		"services --timeout 0":                                     "--timeout must not be 0",
 		"server --data-dir x --bootstrap-expect 0":                 "--bootstrap-expect must not be 0",
 		"server --data-dir x --disk-reserve 0":                     "--disk-reserve must not be 0",
-		"dev --http-port 65530":                                    "ports are between 1 and 65535",
+		"dev --http-port 65530":                                    "outside the range 1 to 65535",
 	} {
 		t.Run(line, func(t *testing.T) { run(t, addr, line).wantError(exitUsage, message, "--help' for usage") })
 	}

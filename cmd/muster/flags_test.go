@@ -82,7 +82,7 @@ func wantRefusedInFile(t *testing.T, path, line string) {
 
 func TestNoValueIsIgnored(t *testing.T) {
 	run(t, "", "cluster remove", "").wantError(exitUsage, "NODE must not be empty")
-	run(t, "", "services --meta a=1 --meta a=2").wantError(exitUsage, "already has the value")
+	run(t, "", "services --meta a=1 --meta a=2").wantError(exitUsage, "is already set to")
 	for _, line := range []string{"addr: []", `zone: ""`, "meta: {a: 1, a: 2}"} {
 		run(t, "", "run web --port 1 --config "+writeConfig(t, line)+" -- true").wantError(exitUsage, "line 1")
 	}
@@ -124,6 +124,6 @@ func TestDomainNames(t *testing.T) {
 		".", "a..b", "*.example", "a.example:80", "http://a.example", strings.Repeat("a.", 101),
 	} {
 		_, r := serverConfig(t, nil, "--data-dir d --allowed-host "+name)
-		r.wantError(exitUsage, "--allowed-host", "must be a name")
+		r.wantError(exitUsage, "--allowed-host", "must be a domain name")
 	}
 }

@@ -167,7 +167,7 @@ func TestAllowAccessAndEnforce(t *testing.T) {
 	}
 	m.await(shop, "refused=true")
 	for range 30 { // They open no circuit breaker.
-		m.want(shop(), "after 1 try: mutual TLS: access refused: shop may not call payments")
+		m.want(shop(), "after 1 try: mTLS handshake: access refused: shop is not allowed to call payments")
 	}
 	m.operator("allow payments shop").wantSuccess()
 	m.want(shop(), "caller=shop ")
@@ -236,14 +236,14 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 	m.want(overHTTP(), "caller=shop ")
 	m.want(overGRPC(), "caller=shop ")
 	m.operator("allow ledger shop --remove").wantSuccess()
-	m.await(overGRPC, "shop may not call ledger")
+	m.await(overGRPC, "shop is not allowed to call ledger")
 
 	// A check of another service gets neither a new connection nor the open one of the node. This comes last, because
 	// each of its failed handshakes can make payments renew its certificate.
 	_, port, _ := net.SplitHostPort(listeners["payments"].Addr().String())
 	m.operator("register thief --mtls --check-http /health --interval 1s --address 127.0.0.1 --port " + port).
 		wantSuccess()
-	m.await(func() string { return m.operator("why thief").stdout }, "identity of another service")
+	m.await(func() string { return m.operator("why thief").stdout }, "identity of a different service")
 }
 
 func TestRulesHoldWithoutInstancesAndWithoutNodes(t *testing.T) {
@@ -292,7 +292,7 @@ func TestInstanceWithAnExpiredCertificateLosesItsLease(t *testing.T) {
 	expired := testutil.ServiceCertificate(t, m.pki, "web")
 	expired.Pair.Leaf.NotAfter = time.Now()
 	c.Identity().Update(expired, errors.New("no renewal"))
-	m.await(func() string { return m.operator("enforce web on --force").stderr }, "keep their old rules")
+	m.await(func() string { return m.operator("enforce web on --force").stderr }, "their old rules")
 }
 
 func TestRunForwardsAndProxyCalls(t *testing.T) {
@@ -334,21 +334,21 @@ func TestIdentityMistakes(t *testing.T) {
 	m := startSecureMesh(t)
 	for line, want := range map[string]string{
 		"proxy --identity shop --listen :0":                       "only on loopback",
-		"proxy --identity a/b --listen 127.0.0.1:0":               "can't be an identity",
-		"proxy --identity-dir d --listen 127.0.0.1:0":             "need --identity",
-		"run web --forward 127.0.0.1:2 -- true":                   "--forward needs --port",
-		"run web --port 1 --allow-plain -- true":                  "needs --forward",
-		"run web --port 1 --mtls --forward 127.0.0.1:2 -- true":   "use either",
+		"proxy --identity a/b --listen 127.0.0.1:0":               "not a valid identity",
+		"proxy --identity-dir d --listen 127.0.0.1:0":             "require --identity",
+		"run web --forward 127.0.0.1:2 -- true":                   "--forward requires --port",
+		"run web --port 1 --allow-plain -- true":                  "requires --forward",
+		"run web --port 1 --mtls --forward 127.0.0.1:2 -- true":   "--forward and --mtls",
 		"run web --port 1 --address ::1 --forward 127.0.0.1:2":    "use --forward [::1]:2",
-		"run web --port 1 --identity --forward 0.0.0.0:2 -- true": "must be on loopback",
+		"run web --port 1 --identity --forward 0.0.0.0:2 -- true": "invalid --forward",
 		"enforce web yes": "on or off",
-		"allow web":       "CALLER is missing",
+		"allow web":       "missing CALLER",
 	} {
 		run(t, m.addr, line).wantError(exitUsage, want)
 	}
 	line := "run web --port 1 --identity --identity-dir " + t.TempDir()
 	run(t, m.addr, line+m.token("--write *")+" -- true").wantError(exitDenied, "--identity web")
-	run(t, serveCluster(t), line+" -- true").wantError(exitConflict, "need a secure cluster")
+	run(t, serveCluster(t), line+" -- true").wantError(exitConflict, "tls-dir", "--secure")
 
 	must(t, errors.Join(os.Remove(m.pki+"/n1/services.crt"), os.Remove(m.pki+"/n1/services.key")))
 	m.await(func() string { return run(t, m.addr, "run web --port 1 --identity"+m.asOperator+" -- true").stderr },

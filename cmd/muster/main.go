@@ -52,23 +52,23 @@ func untilSignal(ctx context.Context) context.Context {
 // The help of muster itself begins with the introduction, and ends with the common rules.
 const (
 	introduction = `Muster lets services find and call each other while their instances start, stop and fail. It is a
-service registry, and a service mesh with canary releases and mutual TLS, in one program.
+service registry and a service mesh, with canary releases and mutual TLS, in a single binary.
 
-To try it, run 'muster demo'. That starts a cluster with sample services and a dashboard on this machine.
-'muster dev' starts an empty cluster for your own services.`
+To try it out, run 'muster demo', which starts a local cluster with sample services and a dashboard.
+To start an empty cluster for your own services, run 'muster dev'.`
 
-	commonRules = `Settings can also come from the environment (--http-addr as MUSTER_HTTP_ADDR) or from a YAML file
-(--config). Settings are the flags that all commands have in common, and the flags of server, proxy, run and sync,
-except --check, --dry-run and --remove. All other flags work only on the command line. Flags override the environment,
-and the environment overrides the file. An empty value is wrong usage, but an empty variable counts as unset.
+	commonRules = `Settings can also be provided through environment variables (MUSTER_HTTP_ADDR for --http-addr) or a
+YAML file (--config). The settings are the global flags and the flags of server, proxy, run and sync, except for
+--check, --dry-run and --remove. All other flags are accepted only on the command line. Flags override environment
+variables, which override the file. An empty value is a usage error, but an empty variable is treated as unset.
 
-Commands try the addresses of --addr in order, and skip a node that does not respond. Commands that keep running, such
-as proxy, run, sync and watch, use a random order, so that they spread over the nodes.
+Commands try the --addr addresses in order and skip nodes that do not respond. Long-running commands such as proxy,
+run, sync and watch try them in random order to spread the load across the nodes.
 
 Exit status:
   0  success        3  not found            6  conflict or failed precondition
   1  failure        4  no node reachable    7  access denied
-  2  wrong usage    5  no leader            8  timeout`
+  2  usage error    5  no leader            8  timeout`
 )
 
 // newRoot returns the tree of all commands, in the groups of the help. Tests replace startNode.
@@ -118,7 +118,7 @@ func newRoot(p *cli.Program, startNode nodeadmin.StartFunc) *cobra.Command {
 		access.Enforce(p),
 		access.Token(p),
 	)
-	group("Find the cause of a problem",
+	group("Troubleshoot",
 		diagnosis.Calls(p),
 		diagnosis.Why(p),
 		diagnosis.Doctor(p),

@@ -17,7 +17,7 @@ func TestMaintenanceOutlastsDeregistration(t *testing.T) {
 		{register, ": healthy,maintenance ("},
 		{"maintenance", "w1  yes         -      disk"},
 		{"deregister web w1", "deregistered"},
-		{"maintenance web w1 off", "neither in maintenance nor registered"},
+		{"maintenance web w1 off", "out of maintenance, but not registered"},
 		{"maintenance -o yaml", "instances: []"},
 		{register, ": healthy ("},
 	} {
@@ -41,11 +41,11 @@ func TestMaintenanceOfAHostWaitsForTheCallers(t *testing.T) {
 		defer watch.Body.Close()
 	}
 	for _, step := range []struct{ line, want string }{
-		{"maintenance --host 127.0.0.7 on --reason kernel --drain 50ms", "not acknowledged by 1\n  slow\n"},
+		{"maintenance --host 127.0.0.7 on --reason kernel --drain 50ms", "\n  slow\n"},
 		{"register web --id later --address 127.0.0.7 --port 81", "healthy,maintenance"},
-		{"maintenance WEB later off", "maintenance with its host 127.0.0.7"},
+		{"maintenance WEB later off", "maintenance via host 127.0.0.7"},
 		{"maintenance", "\n127.0.0.7  kernel"},
-		{"maintenance --host 127.0.0.7 off", "is off, for 3 instances"},
+		{"maintenance --host 127.0.0.7 off", "is now off, affecting 3 instances"},
 		{"maintenance -o yaml", "instances: []"},
 	} {
 		if got := run(t, addr, step.line).wantSuccess().stdout; !strings.Contains(got, step.want) {

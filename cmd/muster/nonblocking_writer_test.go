@@ -59,7 +59,7 @@ func TestDetachedWriterDropsLinesOfSlowReader(t *testing.T) {
 		got := file.String()
 		written := strings.Count(got, line)
 		if written < 1024 || !strings.HasSuffix(got,
-			"muster: "+cli.CountOf(2000-written, "line")+" of output could not be written\nnext\n") {
+			"muster: failed to write "+cli.CountOf(2000-written, "line")+" of output\nnext\n") {
 			t.Errorf(
 				"%d lines were written, and then %q, want at least 1024, the number of lost lines, and the next line",
 				written, got[written*len(line):])
@@ -80,7 +80,7 @@ func TestDetachedWriterContinuesWithNewReader(t *testing.T) {
 		_, _ = io.WriteString(d, "next\n")
 		got := file.String()
 		if !strings.HasPrefix(got, "next\n") ||
-			!strings.HasSuffix(got, `"msg":"some lines of the log could not be written","lines":3}`+"\n") {
+			!strings.HasSuffix(got, `"msg":"failed to write log lines","lines":3}`+"\n") {
 			t.Errorf("got %q, want the next line and a report of 3 lost lines", got)
 		}
 	})

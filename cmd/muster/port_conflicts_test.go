@@ -22,11 +22,12 @@ func TestCheckPorts(t *testing.T) {
 	if name, err := os.ReadFile("/proc/self/comm"); err == nil {
 		owner = fmt.Sprintf("%s (pid %d)", strings.TrimSpace(string(name)), os.Getpid())
 	}
-	inUse := owner + " already listens on %s: stop it, or choose another port with --gossip-addr"
+	inUse := owner + " is already listening on %s; stop it, or choose another port with --gossip-addr"
 	for _, test := range []struct{ network, address, want string }{
 		{"tcp", tcp, fmt.Sprintf(inUse, tcp)},
 		{"udp", udp, fmt.Sprintf(inUse, udp)},
-		{"tcp", "192.0.2.1:7300", "192.0.2.1:7300 is not an address of this machine: choose one with --gossip-addr"},
+		{"tcp", "192.0.2.1:7300", "192.0.2.1:7300 is not an address of this machine; " +
+			"set a local address with --gossip-addr"},
 		{"tcp", "no..host:1", "--gossip-addr: "},
 	} {
 		address := ports.Address{Address: test.address, Flag: "--gossip-addr", Networks: []string{test.network}}

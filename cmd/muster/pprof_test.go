@@ -44,7 +44,7 @@ func TestPprofListensOnlyOnLoopback(t *testing.T) {
 		":6060", "0.0.0.0:6060", "[::]:6060", "192.0.2.1:6060", "example.com:6060", "127.0.0.1", "6060",
 	} {
 		_, r := serverConfig(t, nil, "--data-dir d --insecure --pprof-addr "+address)
-		r.wantError(exitUsage, "--pprof-addr must be a loopback address", "ssh -L")
+		r.wantError(exitUsage, "--pprof-addr", "must be a loopback address", "ssh -L")
 	}
 }
 
@@ -52,7 +52,7 @@ func TestPprofPortInUsePreventsStart(t *testing.T) {
 	address := listen(t).Addr().String()
 	for _, line := range []string{serverLine(t), "proxy --listen 127.0.0.1:0"} {
 		runCLI(t, program{}, line, "--pprof-addr", address).
-			wantError(exitFailed, "already listens on "+address, "--pprof-addr")
+			wantError(exitFailed, "already listening on "+address, "--pprof-addr")
 	}
 }
 

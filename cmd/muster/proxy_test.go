@@ -71,7 +71,7 @@ func TestProxy(t *testing.T) {
 	addr, tcp := serveInstances(t), unusedAddress(t)
 	c := start(t, addr,
 		"proxy --listen 127.0.0.1:0 --caller shop --tcp "+strings.TrimPrefix(tcp, "http://127.0.0.1:")+"=postgres")
-	c.stderr.waitFor(t, "the proxy is ready")
+	c.stderr.waitFor(t, "proxy is ready")
 	c.stderr.waitFor(t, strings.TrimPrefix(tcp, "http://")+"=postgres")
 	proxy := "http://" + regexp.MustCompile(`address=(\S+)`).FindStringSubmatch(c.stderr.String())[1]
 
@@ -145,14 +145,14 @@ func TestProxyRefusesWrongFlags(t *testing.T) {
 	run(t, addr, proxy+"--try-timeout -1s").wantError(exitUsage, "--try-timeout")
 	run(t, addr, proxy+"--timeout 1s").wantError(exitUsage, "--timeout")
 	run(t, addr, "run web --port 1 --proxy-strategy random -- true").
-		wantError(exitUsage, "--proxy-strategy needs --proxy")
+		wantError(exitUsage, "--proxy-strategy requires --proxy")
 	run(t, addr, "run web --port 1 --proxy=false --proxy-tcp 5432=postgres -- true").
-		wantError(exitUsage, "--proxy-tcp needs --proxy")
+		wantError(exitUsage, "--proxy-tcp requires --proxy")
 
 	used := listen(t).Addr().(*net.TCPAddr)
-	run(t, addr, "proxy --listen "+used.String()).wantError(exitFailed, "already listens", "--listen")
+	run(t, addr, "proxy --listen "+used.String()).wantError(exitFailed, "already listening", "--listen")
 	run(t, addr, fmt.Sprintf("run web --port 1 --proxy-tcp %d=postgres -- echo started", used.Port)).
-		wantError(exitFailed, "already listens", "--proxy-tcp")
+		wantError(exitFailed, "already listening", "--proxy-tcp")
 }
 
 func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
@@ -171,7 +171,7 @@ func TestRunLogsThatItsCacheIsOutdated(t *testing.T) {
 	must(t, err)
 	must(t, response.Body.Close())
 	server.Stop()
-	c.stderr.waitFor(t, "the cache may be outdated")
+	c.stderr.waitFor(t, "cached instances may be stale")
 	exit()
 	c.wantStatus(exitOK)
 }
@@ -215,7 +215,7 @@ func TestWrongCredentialsAreReportedFirst(t *testing.T) {
 func TestProxyStartsWhileRegistryIsSilent(t *testing.T) {
 	t.Parallel()
 	c := start(t, listen(t).Addr().String(), "proxy --listen 127.0.0.1:0")
-	c.stderr.waitFor(t, "the proxy is ready")
+	c.stderr.waitFor(t, "proxy is ready")
 	c.stop(exitOK)
 }
 
@@ -239,14 +239,14 @@ func TestIngressOpensTheGeneralPortOnlyWithListen(t *testing.T) {
 func TestIngressRefusesWrongFlags(t *testing.T) {
 	for flags, want := range map[string]string{
 		"8081":                          "PORT=SERVICE",
-		"8081=shop.example.com":         "without a dot",
+		"8081=shop.example.com":         "dots or colons",
 		"8081=v2.shop":                  "TAG.NAME.service.muster",
-		"8081=shop:80":                  "without a dot or a colon",
-		"8081=localhost":                "name a service",
-		"8081=shop,8081=api":            "given twice",
-		"8081=shop,0.0.0.0:8081=shop":   "given twice",
-		"8081=shop --tcp 8081=postgres": "given twice",
-		"8081=shop --listen :8081":      "given twice",
+		"8081=shop:80":                  "dots or colons",
+		"8081=localhost":                "service name",
+		"8081=shop,8081=api":            "same port",
+		"8081=shop,0.0.0.0:8081=shop":   "same port",
+		"8081=shop --tcp 8081=postgres": "same port",
+		"8081=shop --listen :8081":      "same port",
 	} {
 		run(t, "127.0.0.1:1", "proxy --ingress "+flags).wantError(exitUsage, "--ingress", want)
 	}
@@ -264,7 +264,7 @@ func TestIngressInASecureClusterOnLoopback(t *testing.T) {
 		port, port+1, t.TempDir(), m.token("--identity edge --read shop"))
 
 	c := start(t, m.addr, line)
-	c.stderr.waitFor(t, "the token may not read the service of a port")
+	c.stderr.waitFor(t, "token is not allowed to read")
 	wantPaid(t, "", shop)
 	if body, err := getThrough(t, "", forbidden); body != "proxy_configuration_error\n" {
 		t.Errorf("got %q and %v, want only the type of the error", body, err)

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/testutil"
 )
 
@@ -61,7 +62,7 @@ func TestDeregisterWithDrain(t *testing.T) {
 	watch("payments", "reports").Freeze()
 	run(t, addr, "deregister payments p1 --drain 5s").want(exitOK, `
 deregistered payments p1 (index 3)
-acknowledged by 1, not acknowledged by 2
+acknowledged by 1 of 3 watchers; no acknowledgement from:
   gateway
   reports
 `)
@@ -94,8 +95,8 @@ func TestKeepRegistersAgainAndDeregistersOnExit(t *testing.T) {
 		return nil
 	})
 
-	c.stderr.waitFor(t, "the instance was not registered any more")
-	c.stderr.waitFor(t, "another document was registered for the instance")
+	c.stderr.waitFor(t, client.ErrForgotten.Error())
+	c.stderr.waitFor(t, client.ErrReplaced.Error())
 	c.stop(exitOK)
 	c.stderr.waitFor(t, "deregistered payments p1")
 	waitForInstance(t, addr, "payments", "p1", false)
@@ -133,7 +134,7 @@ func TestKeepReportsFailureOnce(t *testing.T) {
 	c.stderr.waitFor(t, "retrying")
 	time.Sleep(500 * time.Millisecond) // several tries
 	failing.Store(false)
-	c.stderr.waitFor(t, "heartbeats succeed")
+	c.stderr.waitFor(t, "heartbeats have resumed")
 	c.stop(exitOK)
 	if n := strings.Count(c.stderr.String(), "retrying"); n != 1 {
 		t.Errorf("the failure was reported %d times: %s", n, c.stderr.String())

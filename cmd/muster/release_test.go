@@ -22,14 +22,14 @@ func TestPolicyAndSplit(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", line, r.stderr, words)
 		}
 	}
-	run(t, addr, "policy payments").wantError(exitNotFound, "has none")
+	run(t, addr, "policy payments").wantError(exitNotFound, "policy not found")
 	run(t, addr, "split payments").wantError(exitNotFound)
 	run(t, addr, "register payments --address 127.0.0.1 --port 1 --meta version=2.9").wantSuccess()
 	setFile("split: {2.10: 0}\ntimeout: 5s").wantSuccess()
-	setFile("").wantError(exitUsage, "one document")
-	setFile("retries: 1\n---\nretries: 2").wantError(exitUsage, "one document")
+	setFile("").wantError(exitUsage, "single document")
+	setFile("retries: 1\n---\nretries: 2").wantError(exitUsage, "single document")
 	setFile("retries: 1\nretries: 2").wantError(exitUsage, "retries")
-	setFile("timout: 1s").wantError(exitUsage, "timout: is not a known field")
+	setFile("timout: 1s").wantError(exitUsage, "timout: unknown field")
 	for _, wrong := range []string{"3", "3=", "3=-1", "3=NaN", "3=0.001", "3=101", "3=1 3=2", "3=60 4=60"} {
 		run(t, addr, "split payments "+wrong).wantError(exitUsage)
 	}
@@ -49,12 +49,12 @@ VERSION  SHARE       HEALTHY  TRIES  MEASURED  FAILED  P99
 	run(t, addr, "split payments --clear 2.9=0").wantError(exitConflict, "every running version")
 	run(t, addr, "register payments --address 127.0.0.1 --port 2 --id sick").wantSuccess()
 	run(t, addr, "health payments sick unhealthy").wantSuccess()
-	wantWarning("split payments --clear 2.9=0", "still get calls")
+	wantWarning("split payments --clear 2.9=0", "still receive traffic")
 	run(t, addr, "policy").want(exitOK, `
 SERVICE   TIMEOUT  TRY TIMEOUT  RETRIES  ROUTES  AUTO ROLLOUT  SPLIT
 payments  5s       -            -        0       -             2.9=0%
 `)
-	wantWarning("policy payments --delete", "the split 2.9=0% is removed")
+	wantWarning("policy payments --delete", "the split 2.9=0% was removed")
 	run(t, addr, "why payments").wantOutput("the share of version 2.10 was set to 0%",
 		"the share of version 3 was set to 2.5%", "the policy was deleted")
 }
@@ -87,7 +87,7 @@ func serveRollout(t *testing.T) string {
 	addr := serveCluster(t)
 	startVersion(t, addr, "1")
 	run(t, addr, "rollout enable Payments").
-		want(exitOK, "automatic rollouts are enabled for payments, with a duration of 4m\naccepted versions: 1\n")
+		want(exitOK, "automatic rollouts are enabled for payments with a duration of 4m\naccepted versions: 1\n")
 	startVersion(t, addr, "2")
 	return addr
 }
@@ -100,7 +100,7 @@ func (r result) wantHint(text string) {
 	}
 }
 
-const firstStepOf2 = "payments 2: step 1 of 2 in a rollout of 4m, with 5% of the calls\n"
+const firstStepOf2 = "payments 2: step 1 of 2 in a 4m rollout, receiving 5% of traffic\n"
 
 func TestRolloutArguments(t *testing.T) {
 	addr := serveCluster(t)
@@ -143,11 +143,11 @@ func TestRolloutActions(t *testing.T) {
 	run(t, addr, "rollout abort payments 1").wantError(exitConflict, "no other accepted version")
 	run(t, addr, "rollout promote payments 3").wantError(exitNotFound, "version=3")
 	for range 2 {
-		run(t, addr, "rollout abort payments 2").wantOutput("payments 2 was rolled back:\n  aborted on request\n")
+		run(t, addr, "rollout abort payments 2").wantOutput("payments 2 was rolled back:\n  aborted manually\n")
 	}
 	run(t, addr, "rollout retry payments 2").wantOutput(firstStepOf2)
 	run(t, addr, "rollout promote payments 2").wantOutput("payments 2 was promoted:\n")
-	run(t, addr, "rollout retry payments 2").wantError(exitConflict, "only a rejected version")
+	run(t, addr, "rollout retry payments 2").wantError(exitConflict, "only rejected versions")
 	run(t, addr, "rollout abort payments 2").wantOutput("payments 2 was rolled back")
 
 	var stages []string
@@ -163,9 +163,9 @@ func TestRolloutActions(t *testing.T) {
 	}
 
 	run(t, addr, "deregister payments v1").wantSuccess()
-	run(t, addr, "rollout abort payments 2").wantOutput("warning: 2 still gets calls")
+	run(t, addr, "rollout abort payments 2").wantOutput("warning: 2 is still receiving traffic")
 	run(t, addr, "deregister payments v2").wantSuccess()
-	run(t, addr, "rollout retry payments 2").wantOutput("payments 2 is new again")
+	run(t, addr, "rollout retry payments 2").wantOutput("payments 2 is no longer rejected")
 }
 
 // test/mesh has the signals, and node/rollout the verdicts.
@@ -179,11 +179,11 @@ func TestRolloutStatusFollowsItsVersion(t *testing.T) {
 		text      string
 	}{
 		"promoted": {"rollout promote payments 2", exitOK, "payments 2 was promoted"},
-		"aborted":  {"rollout abort payments 2", exitFailed, "payments 2 was rolled back:\n  aborted on request"},
+		"aborted":  {"rollout abort payments 2", exitFailed, "manually\nto try this version again, run"},
 		"disabled": {"rollout disable payments", exitNotFound, "automatic rollouts are disabled"},
 		"superseded": {
 			"register payments --address 127.0.0.1 --port 3 --meta version=3",
-			exitFailed, "payments 2 was rolled back:\n  version 3 started",
+			exitFailed, "payments 2 was rolled back:\n  superseded by version 3",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -211,7 +211,7 @@ func TestRolloutStatusFollowsItsVersion(t *testing.T) {
 func TestRolloutStatusWaitsForTheVersionToAppear(t *testing.T) {
 	t.Parallel()
 	addr := serveRollout(t)
-	run(t, addr, "rollout status payments 3 --timeout 500ms").wantError(exitTimeout, "version=3", "raise --timeout")
+	run(t, addr, "rollout status payments 3 --timeout 500ms").wantError(exitTimeout, "version=3", "--timeout")
 
 	// A script must not go back to an accepted version that no longer starts.
 	run(t, addr, "deregister payments v1").wantSuccess()
@@ -277,7 +277,7 @@ func TestServiceHasEitherASplitOrAutomaticRollouts(t *testing.T) {
 	for _, line := range []string{"split payments", "split payments --clear"} {
 		r := run(t, addr, line)
 		r.wantOutput("rest:95%")
-		r.wantHint("automatic rollouts set the shares")
+		r.wantHint("managed by automatic rollouts")
 	}
 
 	run(t, addr, "rollout disable payments").wantSuccess()
@@ -301,7 +301,7 @@ func TestPolicyFilesKeepAutomaticRollouts(t *testing.T) {
 	wantNoWrite(t, addr, "", func() { applyText(t, addr, applied, "").wantOutput("0 changes") })
 	wantRollout("retries: 2\n")
 
-	run(t, addr, "policy payments --delete").wantHint("automatic rollouts stay enabled")
+	run(t, addr, "policy payments --delete").wantHint("automatic rollouts are still enabled")
 	wantRollout("")
 
 	applyText(t, addr, "owner: shop\npolicies: {payments: {auto_rollout: 0}}", "").wantOutput(`auto_rollout: "4m" ->`)
@@ -320,7 +320,7 @@ func TestRestoreWarnsThatItDisablesRollouts(t *testing.T) {
 func TestDoctorNamesAnOldVersionThatReturns(t *testing.T) {
 	m := startSecureMesh(t)
 	const startOld = "register shop --id old --address 127.0.0.1 --port 1 --meta version=1"
-	const finished = "no release was left unfinished"
+	const finished = "no unfinished releases"
 	m.operator(startOld).wantSuccess()
 	m.operator("rollout enable shop").wantSuccess()
 	m.operator("register shop --id new --address 127.0.0.1 --port 2 --meta version=2").wantSuccess()
@@ -330,9 +330,9 @@ func TestDoctorNamesAnOldVersionThatReturns(t *testing.T) {
 	m.operator("doctor").wantOutput(finished)
 
 	m.operator(startOld).wantSuccess()
-	m.operator("doctor").wantOutput("shop: the accepted versions 1, 2 share the calls", "muster rollout abort shop")
+	m.operator("doctor").wantOutput("versions are serving traffic: 1, 2", "muster rollout abort shop")
 	m.operator("rollout abort shop 1").wantSuccess()
 	m.operator("doctor").wantOutput("add no capacity: old (version 1)", "muster rollout retry shop 1")
 	m.operator("deregister shop new").wantSuccess()
-	m.operator("doctor").wantOutput("shop: all calls go to a rejected version")
+	m.operator("doctor").wantOutput("shop: all traffic is going to a rejected version")
 }

@@ -64,7 +64,7 @@ func TestOnlyEnforceOffLetsPlainCallersInAgain(t *testing.T) {
 	plain := m.poster(&nethttp.Transport{DisableKeepAlives: true}, "http://"+address)
 	m.want(plain(), "200 caller")
 	m.operator("enforce web on --force").wantSuccess()
-	m.want(m.operator("policy web --delete").wantSuccess().stderr, "the access rules stay")
+	m.want(m.operator("policy web --delete").wantSuccess().stderr, "were kept")
 	for _, rules := range []string{"access: {}", "access: {allow: [shop]}"} {
 		m.operator("policy web -f "+writeConfig(t, rules)).wantError(exitConflict, "enforce web off")
 	}
@@ -94,7 +94,7 @@ func TestFileThatEnforcesRulesMustAllowTheKnownCallers(t *testing.T) {
 		wantOutput("1 change")
 	applyText(t, m.addr, "owner: a\npolicies: {web: {access: {allow: [shop]}}}", m.asOperator).
 		wantError(exitConflict, "enforce web off")
-	m.operator("access web").wantOutput("This is enforced")
+	m.operator("access web").wantOutput("The rules are enforced")
 
 	applyText(t, m.addr, "owner: a\npolicies: {new: "+withoutShop+"}", m.asOperator).wantOutput("1 change")
 }
@@ -122,7 +122,7 @@ func TestWorkerRegistersNothingAndReportsItsCalls(t *testing.T) {
 	m.await(func() string { return m.operator("calls web").stdout }, "\nshop ")
 	exit()
 	c.wantStatus(exitOK)
-	m.want(c.stderr.String(), "shop is not registered, because it has no --port")
+	m.want(c.stderr.String(), "not registering shop because --port is not set")
 	if lines := strings.Count(c.stderr.String(), "\n"); lines != 1 {
 		t.Errorf("got %q, want one line", c.stderr.String())
 	}
@@ -140,7 +140,7 @@ func TestTwoVersionsRunWithTheSameFlagsAndFreePorts(t *testing.T) {
 		defer exit()
 		c.stdout.waitFor(t, "started")
 		ports := strings.Fields(c.stdout.String())
-		c.stderr.waitFor(t, "must listen at port "+ports[0])
+		c.stderr.waitFor(t, "must listen on port "+ports[0])
 
 		// The test listens in place of the child.
 		application, err := net.Listen("tcp", "127.0.0.1:"+ports[0])
@@ -157,7 +157,7 @@ func TestTwoVersionsRunWithTheSameFlagsAndFreePorts(t *testing.T) {
 
 func TestFreePortNeedsACommand(t *testing.T) {
 	for _, flags := range []string{"--port 0", "--port 8000 --forward 127.0.0.1:0"} {
-		run(t, "127.0.0.1:1", "run web "+flags).wantError(exitUsage, "already runs")
+		run(t, "127.0.0.1:1", "run web "+flags).wantError(exitUsage, "already running")
 	}
 }
 
@@ -194,8 +194,8 @@ func (m secureMesh) exposedApplication() (address, line string) {
 func TestApplicationOnTheNetworkDoesNotStart(t *testing.T) {
 	m := startSecureMesh(t)
 	address, line := m.exposedApplication()
-	run(t, m.addr, line).wantError(exitFailed, "listens at "+address, "listen only at 127.0.0.1")
-	run(t, m.addr, line+" -- sleep 60").wantError(exitFailed, "listens at "+address)
+	run(t, m.addr, line).wantError(exitFailed, "listening on "+address, "bind it to 127.0.0.1 only")
+	run(t, m.addr, line+" -- sleep 60").wantError(exitFailed, "listening on "+address)
 	m.operator("why web").wantOutput("w1 crashed at startup with status 1")
 	m.operator("discover web").wantError(exitNotFound)
 }
@@ -220,13 +220,13 @@ func TestApplicationOnTheNetworkIsToleratedOnlyDuringAMigration(t *testing.T) {
 	address, line := m.exposedApplication()
 	line += " --allow-plain"
 	c := start(t, m.addr, line)
-	c.stderr.waitFor(t, "also listens at "+address)
-	const problem = "will not restart under enforced rules: w1"
+	c.stderr.waitFor(t, "also listening on "+address)
+	const problem = "will fail to restart while the rules are enforced: w1"
 	m.operator("enforce web on").wantError(exitConflict, problem)
 	m.operator("enforce web on --force").wantSuccess()
 	m.operator("access web").wantOutput(problem)
 	c.stop(exitOK)
-	run(t, m.addr, line).wantError(exitFailed, "listens at "+address)
+	run(t, m.addr, line).wantError(exitFailed, "listening on "+address)
 }
 
 func TestCacheDirectoryOfSystemdLetsAServiceStartWithoutTheRegistry(t *testing.T) {

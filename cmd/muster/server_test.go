@@ -39,7 +39,7 @@ func TestServerExitsWhenNodeFails(t *testing.T) {
 	n.failed <- errors.New("input/output error")
 	startNode, _ := startStubs(n)
 	runCLI(t, program{startNode: startNode}, serverLine(t)).
-		wantError(exitFailed, "muster: the node can't continue: input/output error\n")
+		wantError(exitFailed, "muster: node cannot continue: input/output error\n")
 	n.wantCloseCalls(t, 0) // Closing the node could spread wrong data.
 }
 
@@ -87,7 +87,7 @@ func TestPortInUsePreventsStart(t *testing.T) {
 		"--peer-addr": fmt.Sprintf("server --data-dir %s --peer-addr 127.0.0.1:%d --http-addr 127.0.0.1:0", dir, port),
 		"--http-port": fmt.Sprintf("dev --data-dir %s --nodes 1 --http-port %d", dir, port),
 	} {
-		runCLI(t, program{}, line).wantError(exitFailed, fmt.Sprintf("already listens on 127.0.0.1:%d", port), flag)
+		runCLI(t, program{}, line).wantError(exitFailed, fmt.Sprintf("already listening on 127.0.0.1:%d", port), flag)
 	}
 	if _, err := os.Stat(dir); !os.IsNotExist(err) {
 		t.Errorf("the data directory was created: %v, want none", err)

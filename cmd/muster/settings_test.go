@@ -120,24 +120,24 @@ func TestSettingsErrorsHavePosition(t *testing.T) {
 		"unknown key": {
 			"# comment|data-dir: d|data-dri: e", "", "muster.yaml, line 3: data-dri: unknown key",
 		},
-		"underscore":     {"data_dir: d", "", "line 1: data_dir: unknown key, did you mean data-dir?"},
+		"underscore":     {"data_dir: d", "", "line 1: data_dir: unknown key; did you mean data-dir?"},
 		"client setting": {"status: any", "", "line 1: status: unknown key"},
 		"config in file": {
-			"config: other.yaml", "", "line 1: config: --config works only on the command line",
+			"config: other.yaml", "", "line 1: config: --config can only be set on the command line",
 		},
-		"flag that is no setting": {"check: true", "", "line 1: check: --check works only on the command line"},
-		"duplicate key":           {"zone: a||zone: b", "", "line 3: zone is already set in line 1"},
+		"flag that is no setting": {"check: true", "", "line 1: check: --check can only be set on the command line"},
+		"duplicate key":           {"zone: a||zone: b", "", "line 3: zone is already set on line 1"},
 		"list as document":        {"- zone", "", "line 1: expected settings"},
 		"two documents":           {"zone: a|---|zone: b", "", "more than one YAML document"},
 		"invalid YAML":            {"zone: [a", "", "line 1"},
 		"nested map": {
-			"node-meta:|  a:|    b: c", "", "line 2: node-meta: a map can only contain single values",
+			"node-meta:|  a:|    b: c", "", "line 2: node-meta: map values must be scalars",
 		},
 		"list for string": {"zone: [a, b]", "", "line 1: zone: must be a single value (string)"},
 		"map for string":  {"zone: {a: b}", "", "line 1: zone: must be a single value (string)"},
 		"number in file":  {"bootstrap-expect: three", "", `line 1: bootstrap-expect: invalid value "three"`},
 		"number in environ": {"", "MUSTER_BOOTSTRAP_EXPECT=three",
-			`MUSTER_BOOTSTRAP_EXPECT: invalid value "three": must be a whole decimal number`},
+			`MUSTER_BOOTSTRAP_EXPECT: invalid value "three": must be a decimal integer`},
 		"pair in environ": {
 			"", "MUSTER_NODE_META=a=b,c", `MUSTER_NODE_META: invalid value "c": must have the form key=value`,
 		},
@@ -180,7 +180,7 @@ func TestSharedConfigFile(t *testing.T) {
 	if got := runCLI(t, p, "discover payments").wantSuccess().stdout; !strings.Contains(got, "10.0.0.7:80") {
 		t.Errorf("the zone of the server is a filter, want the instance: %s", got)
 	}
-	runCLI(t, p, "recover").wantError(exitUsage, "--data-dir is missing")
+	runCLI(t, p, "recover").wantError(exitUsage, "--data-dir is required")
 	runCLI(t, p, "recover --config "+file).wantError(exitUsage, "--config has no effect")
 	if i := instanceOfRun(t, environ, "--port 1"); i.Zone != "" {
 		t.Errorf("muster run has taken the zone %q of the server from the shared file", i.Zone)
@@ -339,10 +339,10 @@ func TestServerFlags(t *testing.T) {
 
 func TestInvalidNetworks(t *testing.T) {
 	for text, want := range map[string]string{
-		"10.0.0.0/33":  `"10.0.0.0/33" is neither a network`,
-		"intranet":     `"intranet" is neither a network such as 10.0.0.0/8`,
-		"10.0.0.1/8":   "10.0.0.1/8 is an address with a prefix length: use 10.0.0.0/8 for the network",
-		"fe80::1%eth0": `"fe80::1%eth0" is neither a network`,
+		"10.0.0.0/33":  `"10.0.0.0/33" is not an IP address or a CIDR range`,
+		"intranet":     `"intranet" is not an IP address or a CIDR range such as 10.0.0.0/8`,
+		"10.0.0.1/8":   "10.0.0.1/8 has host bits set; use 10.0.0.0/8 for the network",
+		"fe80::1%eth0": `"fe80::1%eth0" is not an IP address or a CIDR range`,
 	} {
 		_, r := serverConfig(t, nil, "--data-dir d --check-deny "+text)
 		r.wantError(exitUsage, want)

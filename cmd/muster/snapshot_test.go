@@ -128,9 +128,9 @@ func TestCorruptedSnapshotFile(t *testing.T) {
 		message string
 	}{
 		"flipped bit": {flipped, "checksum"},
-		"truncated":   {content[:len(content)-7], "cut off"},
-		"longer":      {append(bytes.Clone(content), 'x'), "cut off"},
-		"empty":       {nil, "trailer is missing"},
+		"truncated":   {content[:len(content)-7], "truncated"},
+		"longer":      {append(bytes.Clone(content), 'x'), "truncated"},
+		"empty":       {nil, "missing snapshot trailer"},
 		"text":        {[]byte("this is a text and not a snapshot"), "corrupt record"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -158,7 +158,7 @@ func TestFailedSaveKeepsOldFile(t *testing.T) {
 		w.Header().Set("Content-Length", strconv.Itoa(len(before)))
 		_, _ = w.Write(before[:len(before)/2])
 	})
-	run(t, incomplete, "snapshot save "+path).wantError(exitFailed, "save the snapshot to", incomplete)
+	run(t, incomplete, "snapshot save "+path).wantError(exitFailed, "save snapshot to", incomplete)
 
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("the file was changed, error %v, want the old content", err)
@@ -176,13 +176,13 @@ func TestSnapshotErrors(t *testing.T) {
 	}{
 		"snapshot":                                {exitUsage, "save, restore, inspect or verify"},
 		"snapshot load x":                         {exitUsage, `unknown subcommand "load"`},
-		"snapshot save":                           {exitUsage, "FILE is missing: muster snapshot save FILE"},
+		"snapshot save":                           {exitUsage, "missing FILE; usage: muster snapshot save FILE"},
 		"snapshot verify a b":                     {exitUsage, `unexpected argument "b"`},
 		"snapshot save " + dir:                    {exitUsage, "is a directory"},
 		"snapshot save " + missing + "/x":         {exitFailed, "no such file or directory"},
 		"snapshot inspect " + missing:             {exitFailed, "no such file or directory"},
 		"snapshot restore " + missing:             {exitFailed, "no such file or directory"},
-		"snapshot save --addr ftp://x " + missing: {exitUsage, "is not a node address"},
+		"snapshot save --addr ftp://x " + missing: {exitUsage, `node address "ftp://x"`},
 	} {
 		t.Run(line, func(t *testing.T) { run(t, addr, line).wantError(test.status, test.message) })
 	}
@@ -322,6 +322,7 @@ func TestBackupOfEveryVersionIsVerifiedAndRestored(t *testing.T) {
 	for _, path := range paths {
 		addr := serveCluster(t)
 		run(t, addr, "snapshot verify "+path).wantSuccess()
+		run(t, addr, "snapshot restore "+path).wantError(exitConflict, "--tokens")
 		run(t, addr, "snapshot restore --tokens keep "+path).wantSuccess()
 		if findInstance(t, addr, "keyed", "k1") == nil {
 			t.Errorf("the instance k1 of %s is missing after the restore", path)

@@ -32,16 +32,16 @@ func TestSyncFromAnotherSiteExplainsWrongFlags(t *testing.T) {
 	const sync = "sync cluster west --service web "
 	for line, want := range map[string]string{
 		"sync cluster":                          "NAME",
-		"sync cluster west:1 --service web":     "not a valid name for a site",
+		"sync cluster west:1 --service web":     "invalid site name",
 		"sync cluster west --from a:1":          "--service is required",
 		sync:                                    "--from is required",
 		sync + "--from ftp://a --dry-run":       "--from: ",
-		sync + "--from a:1 --from-ca-file none": "read the CA",
+		sync + "--from a:1 --from-ca-file none": "open none",
 	} {
 		run(t, addr, line).wantError(exitUsage, want)
 	}
 	run(t, addr, sync+"--dry-run --from "+addr).wantError(exitFailed, "the same cluster")
-	run(t, addr, sync+"--dry-run --from "+unusedAddress(t)).wantError(exitUnreachable, "the other site's cluster")
+	run(t, addr, sync+"--dry-run --from "+unusedAddress(t)).wantError(exitUnreachable, "remote cluster")
 
 	untrusted := httptest.NewUnstartedServer(http.NotFoundHandler())
 	untrusted.Config.ErrorLog = stdlog.New(io.Discard, "", 0)
@@ -64,10 +64,10 @@ func TestDryRunTellsWhichServicesCouldFailOver(t *testing.T) {
 		r := run(t, east, "sync cluster west --dry-run --service both,here,there,typo --from "+west)
 		r.wantOutput("register  there", "1 change")
 		wantHints(r,
-			"both is served here, and can fail over to 1 instance in west",
-			"here is served here, but can't fail over",
-			"there has no healthy instance here, and is served by 1 instance in west",
-			"typo has no healthy instance here, and none to copy")
+			"both is served locally and can fail over to 1 instance in west",
+			"here is served locally but cannot fail over",
+			"there has no healthy local instances and is served by 1 instance in west",
+			"typo has no healthy local instances and none to copy")
 	})
 }
 
@@ -82,12 +82,12 @@ func TestCommandsShowAFailover(t *testing.T) {
 	run(t, east, "maintenance web a on").wantSuccess()
 	sync.stderr.waitFor(t, "action=register")
 	run(t, east, "services --consistent").wantOutput("SERVED FROM", "west since ")
-	run(t, east, "why --since 1h").wantOutput("1 failover", "web failed over, and is served from west")
+	run(t, east, "why --since 1h").wantOutput("1 failover", "web failed over and is served from west")
 
 	copyID := registrar.CopyID("cluster:west", "cluster:west", "a")
-	wantHints(run(t, east, "maintenance web "+copyID+" on"), "this is a copy from west")
+	wantHints(run(t, east, "maintenance web "+copyID+" on"), "is a copy from west")
 
 	sync.stop(exitOK)
 	run(t, east, "sync cluster west --remove").wantOutput("1 change")
-	run(t, east, "why web").wantOutput("web failed over, and was served from west for", "[until ")
+	run(t, east, "why web").wantOutput("web failed over and was served from west for", "[until ")
 }

@@ -9,8 +9,8 @@ func TestSyncFromARegistryExplainsWrongFlags(t *testing.T) {
 		"sync consul dc1":                 "--service is required",
 		"sync consul dc1 --service *web":  "--service",
 		"sync consul dc1, --service web":  "NAME",
-		"sync kubernetes prod":            "--from is required outside of a Pod",
-		"sync kubernetes prod --from a,b": "one URL",
+		"sync kubernetes prod":            "--from is required when not running in a Pod",
+		"sync kubernetes prod --from a,b": "single URL",
 	} {
 		run(t, addr, line).wantError(exitUsage, want)
 	}
@@ -40,5 +40,5 @@ func TestApplyNamesTheTagsThatAReplacedCopyHad(t *testing.T) {
 	run(t, addr, "register web --id copy --address 127.0.0.1 --port 1 --tag a --tag b --meta muster.owner=consul:dc1").
 		wantSuccess()
 	const file = "{owner: web, instances: [{service: web, address: 127.0.0.1, port: 1, tags: [a]}]}"
-	applyText(t, addr, file, "--dry-run").wantOutput(`replaces the copy from consul:dc1, but lacks its tags ["b"]`)
+	applyText(t, addr, file, "--dry-run").wantOutput(`replaces the copy from consul:dc1, dropping tags ["b"]`)
 }

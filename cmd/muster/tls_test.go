@@ -19,21 +19,21 @@ func TestTLSMistakes(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for line, want := range map[string]string{
 		"tls":                                   "init or issue",
-		"tls init":                              "--node is missing",
-		"tls init --node n1=10.0.0.1:7300":      "without a scheme and a port",
-		"tls init --node ../n1":                 "can't be the name of a directory",
-		"tls init --node n1 --node n1":          "two certificates",
-		"tls init --node operator":              "two certificates",
+		"tls init":                              "--node is required",
+		"tls init --node n1=10.0.0.1:7300":      "without a scheme or port",
+		"tls init --node ../n1":                 "directory name",
+		"tls init --node n1 --node n1":          "duplicate name",
+		"tls init --node operator":              "duplicate name",
 		"tls init --node n1 --cluster Prod":     "--cluster",
 		"tls init --node n1 --addr a:1":         "has no effect",
 		"tls init --node n1 --expires 0d":       "must be a positive number",
-		"tls init --node n1=0.0.0.0":            "no address that a client",
-		"tls init --node n1=10.0.0.256":         "neither an IP address",
+		"tls init --node n1=0.0.0.0":            "unspecified address",
+		"tls init --node n1=10.0.0.256":         "invalid host",
 		"tls init --node n1 --expires 999999d":  "such as 90d",
-		"tls issue":                             "--node, --operator or --services is missing",
-		"token revoke muster_SECRET":            "ID must be",
-		"services --token-file muster_SECRET":   "looks like a secret",
-		"services --ca-file missing":            "read the CA: open missing",
+		"tls issue":                             "--node, --operator or --services is required",
+		"token revoke muster_SECRET":            "invalid token ID",
+		"services --token-file muster_SECRET":   "token secret",
+		"services --ca-file missing":            "CA certificate: open missing",
 		"server --data-dir d --token-file file": "has no effect",
 	} {
 		r := run(t, "", line)
@@ -68,13 +68,13 @@ func TestServerCheck(t *testing.T) {
 	} {
 		r := run(t, "", check+flags)
 		if r.status != exitOK || !strings.Contains(r.stdout, "are valid") ||
-			strings.Contains(r.stderr, "DNS will answer for no service") != warns {
+			strings.Contains(r.stderr, "no service is public") != warns {
 			t.Errorf("%q: got %+v", flags, r)
 		}
 	}
 	run(t, "", check+" --public a --dns-addr "+inUse).wantError(exitUsage, "are both")
 	run(t, "", check+" --public a --dns-addr 192.0.2.77:53").wantError(exitFailed, "not an address of this machine")
-	run(t, "", check+" --insecure").wantError(exitUsage, "exclude each other")
+	run(t, "", check+" --insecure").wantError(exitUsage, "mutually exclusive")
 	testutil.Concatenate(t, "pki/n1/tls.key", "pki/operator/tls.key")
 	run(t, "", check).wantError(exitFailed, "tls.key")
 	if _, err := os.Stat("data"); err == nil {
@@ -124,7 +124,7 @@ func TestSecureCluster(t *testing.T) {
 		"write shop; read pay*":              runCLI(t, fromEnvironment, "token list"+operator),
 		"the certificate of n1 expires":      run(t, addr, "doctor"+operator),
 		"127.0.0.1, muster://muster/node/n1": issued,
-		"of shop expires":                    run(t, addr, "doctor"+operator),
+		"for shop expires":                   run(t, addr, "doctor"+operator),
 		"gossip_keys":                        run(t, addr, "cluster -o json"+operator),
 		"in --tls-dir expires":               run(t, addr, "doctor"+operator),
 	} {
@@ -140,8 +140,8 @@ func TestSecureCluster(t *testing.T) {
 	run(t, "http://"+addr, "services").wantError(exitUnreachable, "use https://")
 	run(t, addr, "services --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
 	run(t, addr, "doctor --ca-file pki/ca.crt").wantError(exitDenied, "--token-file")
-	run(t, addr, "doctor"+shop).wantError(exitDenied, "lacks the permission: operator")
-	run(t, addr, "discover orders"+shop).wantError(exitDenied, "read on service orders", "with --read orders")
+	run(t, addr, "doctor"+shop).wantError(exitDenied, "permission: operator")
+	run(t, addr, "discover orders"+shop).wantError(exitDenied, "read on service orders", "--read orders")
 	run(t, addr, "register orders --address 127.0.0.1 --port 80 --ttl 5s --keep"+shop).
 		wantError(exitDenied, "write on service orders")
 	run(t, addr, "run orders --port 1"+shop+" -- true").wantError(exitOK, "write on service orders")
@@ -149,10 +149,10 @@ func TestSecureCluster(t *testing.T) {
 	wantNoWrite(t, addr, operator, func() {
 		const allowed = "owner: a\ninstances:\n- {service: shop, address: localhost, port: 1}\n"
 		for more, want := range map[string]string{
-			"- {service: orders, address: localhost, port: 2}":                      "with --write orders",
-			"- {service: shop, address: localhost, port: 2, checks: [{type: tcp}]}": "with --checks",
-			"policies: {shop: {timeout: 1s}, payments: {}}":                         "with --write payments",
-			"policies: {shop: {access: {allow: [a]}}}":                              "with --operator",
+			"- {service: orders, address: localhost, port: 2}":                      "--write orders",
+			"- {service: shop, address: localhost, port: 2, checks: [{type: tcp}]}": "--checks",
+			"policies: {shop: {timeout: 1s}, payments: {}}":                         "--write payments",
+			"policies: {shop: {access: {allow: [a]}}}":                              "--operator",
 		} {
 			applyText(t, addr, allowed+more, shop).wantError(exitDenied, "line 4", want)
 		}
@@ -166,7 +166,7 @@ func TestSecureCluster(t *testing.T) {
 	run(t, addr, "token revoke "+created.ID+operator).wantSuccess()
 	watch.wantStatus(exitDenied)
 	run(t, addr, "register shop --address 127.0.0.1 --port 81 --ttl 5s --keep"+shop).wantError(exitDenied, "revoked")
-	run(t, addr, "token revoke "+created.ID+operator).wantError(exitNotFound, "revoked already")
+	run(t, addr, "token revoke "+created.ID+operator).wantError(exitNotFound, "already have been revoked")
 }
 
 // Slow: three nodes form a cluster over real sockets.
@@ -216,7 +216,7 @@ func TestTLSInitWritesTheSettingsOfEachMachine(t *testing.T) {
 	// The check needs addresses of this machine.
 	run(t, "", "tls init --dir local --node n1=127.0.0.1").wantSuccess()
 	const check = "server --check --config local/n1/muster.yaml --data-dir data --tls-dir local/n1"
-	if r := run(t, "", check); !strings.Contains(r.stdout, "of node n1 are valid") {
+	if r := run(t, "", check); !strings.Contains(r.stdout, "for node n1 are valid") {
 		t.Errorf("the node refuses its settings: %s", r.stderr)
 	}
 }

@@ -18,8 +18,8 @@ func TestRevokeOldKeepsTheNewestTokenOfAName(t *testing.T) {
 
 	second := m.token("--read *")
 	newest := m.token("--read *")
-	m.operator("token revoke --old test 0123456789abcdef").wantError(exitUsage, "either")
-	m.operator("token revoke --old test").wantOutput("revoked the token")
+	m.operator("token revoke --old test 0123456789abcdef").wantError(exitUsage, "mutually exclusive")
+	m.operator("token revoke --old test").wantOutput("revoked token")
 	run(t, m.addr, "services"+first).wantError(exitDenied, "revoked")
 	run(t, m.addr, "services"+second).wantError(exitDenied, "revoked")
 	run(t, m.addr, "services"+newest).wantSuccess()

@@ -111,7 +111,7 @@ func TestWatchTable(t *testing.T) {
 present  payments  p1  10.0.0.7:8080  healthy  v2
 `
 	w.stdout.waitForAll(t, want)
-	w.stderr.waitForAll(t, "orders has no matching instance yet\n")
+	w.stderr.waitForAll(t, "orders has no matching instances yet\n")
 	for _, test := range []struct{ line, row string }{
 		{
 			"register orders --id orders-1 --address 10.0.0.9 --port 80",

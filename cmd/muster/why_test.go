@@ -27,7 +27,7 @@ func TestWhy(t *testing.T) {
 TIME                 KIND       EVENT
 <6>  -          payments: p1 stopped [by anna@host]
 <4>  -          payments: p1 changed the port from 80 to 81 [by anna@host]
-<3>  unhealthy  payments: p1 turned unhealthy (out of [31m memory) [by anna@host]
+<3>  unhealthy  payments: p1 became unhealthy (out of [31m memory) [by anna@host]
 <1>  -          payments: p1 started [by anna@host]
 `
 	var history struct{ Transitions []api.Transition }
@@ -49,7 +49,7 @@ TIME                 KIND       EVENT
 		!strings.Contains(limited.stderr, "--limit") {
 		t.Errorf("%s%s, want the deregistration and a hint at --limit", limited.stdout, limited.stderr)
 	}
-	if got := run(t, addr, "why missing").wantSuccess().stderr; !strings.HasPrefix(got, "no events were found;") {
+	if got := run(t, addr, "why missing").wantSuccess().stderr; !strings.HasPrefix(got, "no events found;") {
 		t.Errorf("a service without history: %q", got)
 	}
 	run(t, addr, "why payments p9").wantError(exitNotFound, "payments")

@@ -20,14 +20,14 @@ add_user muster-ingress /nonexistent
 if [ -d /run/systemd/system ]; then
 	systemctl daemon-reload || true
 	if systemctl is-active --quiet muster.service; then
-		echo "The node still runs the previous version. Restart one node at a time: systemctl restart muster"
+		echo "The node is still running the previous version. Restart one node at a time: systemctl restart muster"
 	fi
 	for unit in muster-sync-docker muster-proxy muster-ingress; do
 		if systemctl is-active --quiet $unit.service; then
-			echo "$unit still runs the previous version: systemctl restart $unit"
+			echo "$unit is still running the previous version. Restart it: systemctl restart $unit"
 		fi
 	done
 	if systemctl is-active --quiet 'muster-sync@*.service'; then
-		echo "The syncs still run the previous version: systemctl restart 'muster-sync@*'"
+		echo "The syncs are still running the previous version. Restart them: systemctl restart 'muster-sync@*'"
 	fi
 fi

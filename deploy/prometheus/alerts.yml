@@ -7,12 +7,12 @@ groups:
         expr: min without (reason) (muster_writes_available{job="muster"}) == 0 or absent(muster_leader{job="muster"} == 1)
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: Writes fail. Run 'muster cluster' on any node.}
+        annotations: {summary: Writes are failing. Run 'muster cluster' on any node.}
       - alert: MusterNoFailureTolerance
         expr: max(muster_failure_tolerance{job="muster"}) < 1 and max(muster_voters{job="muster"}) > 2
         for: 2m
         labels: {severity: critical}
-        annotations: {summary: Writes will fail if another node fails. Run 'muster cluster' on any node.}
+        annotations: {summary: The cluster will lose quorum if another node fails. Run 'muster cluster' on any node.}
       - alert: MusterNodeNotReady
         expr: up{job="muster"} == 0 or muster_ready{job="muster"} == 0
         for: 2m
@@ -22,25 +22,25 @@ groups:
         # A node counts the current leader when it starts, so its restarts are subtracted.
         expr: max(round(increase(muster_elections_total{job="muster"}[1h])) - resets(muster_elections_total{job="muster"}[1h])) > 3
         labels: {severity: warning}
-        annotations: {summary: The leader changes often. Run 'muster cluster events --since 1h'.}
+        annotations: {summary: Leader elections are unusually frequent. Run 'muster cluster events --since 1h'.}
       - alert: MusterNodeRestarts
         expr: changes(muster_start_time_seconds{job="muster"}[1h]) > 2
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} restarts again and again."}
+        annotations: {summary: "{{ $labels.instance }} is restarting repeatedly."}
       - alert: MusterStaleReads
         expr: muster_read_age_seconds{job="muster"} > 5
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} serves reads from an old state."}
+        annotations: {summary: "{{ $labels.instance }} is serving stale reads."}
       - alert: MusterSlowCommits
         expr: histogram_quantile(0.99, sum by (le) (rate(muster_raft_commit_duration_seconds_bucket{job="muster"}[5m]))) > 0.25
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: Writes are slow. Check the disks of the nodes and the network between them.}
+        annotations: {summary: Writes are slow. Check disk latency and the network between the nodes.}
       - alert: MusterDiskLow
         expr: muster_disk_low{job="muster"} == 1
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} refuses writes, because its disk is nearly full."}
+        annotations: {summary: "{{ $labels.instance }} is rejecting writes because its disk is nearly full."}
       - alert: MusterMemoryLow
         expr: muster_memory_low{job="muster"} == 1
         labels: {severity: critical}
@@ -48,12 +48,12 @@ groups:
       - alert: MusterRegistryNearlyFull
         expr: muster_registry_bytes{job="muster"} / muster_registry_capacity_bytes{job="muster"} > 0.8
         labels: {severity: warning}
-        annotations: {summary: New instances will soon be refused. Give all nodes more memory.}
+        annotations: {summary: The registry is nearly full and will soon reject new instances. Add memory to all nodes.}
       - alert: MusterRefusals
         expr: rate(muster_refusals_total{job="muster"}[5m]) > 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} has reached the limit {{ $labels.limit }}."}
+        annotations: {summary: "{{ $labels.instance }} is hitting the {{ $labels.limit }} limit."}
       - alert: MusterCertificateExpires
         # By default, the certificate of a node ends together with the CA, which has its own alert.
         expr: |
@@ -66,33 +66,33 @@ groups:
       - alert: MusterCAExpires
         expr: min(muster_certificate_expiry_time_seconds{job="muster", certificate="ca"}) - time() < 90 * 86400
         labels: {severity: warning}
-        annotations: {summary: "The CA expires within 90 days, and the cluster stops then. Rotate it: see docs/guides/rotation.md."}
+        annotations: {summary: "The CA expires within 90 days, at which point the cluster will stop working. To rotate it, see docs/guides/rotation.md."}
       - alert: MusterServicesCAExpires
         expr: min(muster_services_ca_expiry_time_seconds{job="muster"}) - time() < 90 * 86400
         labels: {severity: warning}
-        annotations: {summary: "The services' CA expires within 90 days, and mutual TLS fails then. Rotate it: see docs/guides/mutual-tls.md."}
+        annotations: {summary: "The services CA expires within 90 days, at which point mTLS will fail. To rotate it, see docs/guides/mutual-tls.md."}
       - alert: MusterServicesCAsDiffer
         # Fewer than all nodes have one set of CAs. That is normal while a step of a rotation is copied.
         expr: max(count by (issuer, trusted) (muster_services_ca_expiry_time_seconds{job="muster"})) < count(muster_ready{job="muster"})
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "The nodes have different CAs for services, or some have none. Run 'muster doctor'."}
+        annotations: {summary: "The services CA differs between nodes or is missing on some of them. Run 'muster doctor'."}
       - alert: MusterProxyCertificateNotRenewed
         expr: muster_proxy_certificate_renewal_failures >= 3
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "The proxy {{ $labels.instance }} can't renew its certificate. Its log says why."}
+        annotations: {summary: "The proxy {{ $labels.instance }} cannot renew its certificate. Check its log for the cause."}
       - alert: MusterStateDiffers
         expr: muster_state_disagreeing_voters{job="muster"} > 0 or muster_state_corrupted{job="muster"} == 1
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} has another state than other nodes."}
+        annotations: {summary: "{{ $labels.instance }} has diverged from the state of the other nodes."}
       - alert: MusterServiceMetricsMissing
         # The job is missing, all its scrapes fail, or its token may read no service.
         expr: absent(muster_service_instances{job="muster-services"}) and on () muster_registry_services{job="muster"} > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "Alerts for services can't fire. Check the job {{ $labels.job }}, and that its token may read the services."}
+        annotations: {summary: "Service metrics are missing, so service alerts cannot fire. Check the {{ $labels.job }} job and its token's read access."}
 
   # These need /metrics/services, with one job for each cluster. Every node serves the figures of the whole cluster, so they take
   # the maximum. The parts with ALERTS keep an alert firing while no node responds, for example during an election.
@@ -107,7 +107,7 @@ groups:
           )
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.service }} has no healthy instance. Run 'muster why {{ $labels.service }}'."}
+        annotations: {summary: "{{ $labels.service }} has no healthy instances. Run 'muster why {{ $labels.service }}'."}
       - alert: MusterServiceCallsFail
         # The second line ignores a single failed call, which stays in the figures of a large registry for 5 minutes.
         # A node that stops loses its call reports. So the alert also keeps firing for 2 minutes, until the callers have reported again.
@@ -124,7 +124,7 @@ groups:
           )
         for: 3m
         labels: {severity: critical}
-        annotations: {summary: "At least 1% of the calls to {{ $labels.service }} fail. Run 'muster calls {{ $labels.service }}'."}
+        annotations: {summary: "At least 1% of calls to {{ $labels.service }} are failing. Run 'muster calls {{ $labels.service }}'."}
       - alert: MusterServiceFailedOver
         # It begins only for a service that was served here within the last hour, so one that runs only at the other site never fires.
         # It then keeps firing until the service is back, also while no node responds.
@@ -151,7 +151,7 @@ groups:
             max_over_time(muster_service_rollout_timestamp_seconds{state="rolled_back"}[30m])
           ) < 30 * 60
         labels: {severity: warning}
-        annotations: {summary: "The rollout of {{ $labels.service }} {{ $labels.version }} has failed. Run 'muster why {{ $labels.service }}'."}
+        annotations: {summary: "The rollout of {{ $labels.service }} {{ $labels.version }} failed. Run 'muster why {{ $labels.service }}'."}
 
   # Proxies may have any job.
   - name: muster-proxy
@@ -163,12 +163,12 @@ groups:
           / sum by (service) (rate(muster_proxy_requests_total[5m]) or rate(muster_proxy_tunnels_total[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "Proxies get no response from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
+        annotations: {summary: "Proxies are not getting responses from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
       - alert: MusterProxyCacheOld
         expr: muster_proxy_cache_age_seconds > 120
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "The proxy {{ $labels.instance }} can't reach the registry. It still calls the instances that it knows."}
+        annotations: {summary: "The proxy {{ $labels.instance }} cannot reach the registry and is routing to cached instances."}
 
   # Copies from Consul, Kubernetes and other sites leave discovery 15 minutes after their last heartbeat. These fire after about 3 minutes.
   # Each source needs a job whose name begins with muster-sync.
@@ -178,19 +178,19 @@ groups:
         expr: muster_sync_list_age_seconds > 60
         for: 2m
         labels: {severity: critical}
-        annotations: {summary: "The sync {{ $labels.instance }} can't read its source, so its instances may be stale. Its log says why."}
+        annotations: {summary: "The sync {{ $labels.instance }} cannot read its source, so its instances may be stale. Check its log for the cause."}
       - alert: MusterSyncRegistryFails
         # While its source fails, only the sync from another site updates the registry, and the alert above fires anyway.
         expr: muster_sync_registry_age_seconds > 60 unless muster_sync_list_age_seconds > 60
         for: 2m
         labels: {severity: critical}
-        annotations: {summary: "The sync {{ $labels.instance }} can't update the registry, so its instances may expire. Its log says why."}
+        annotations: {summary: "The sync {{ $labels.instance }} cannot update the registry, so its instances may expire. Check its log for the cause."}
       - alert: MusterSyncRefusesEntries
         # The instances of a refused entry stay, so nothing else shows the mistake until they are replaced.
         expr: muster_sync_refused_entries > 0
         for: 3m
         labels: {severity: warning}
-        annotations: {summary: "The sync {{ $labels.instance }} refuses entries of its source, and registers no new instances for them. Its log says why."}
+        annotations: {summary: "The sync {{ $labels.instance }} is rejecting entries from its source and will not register new instances for them. Check its log for the cause."}
       - alert: MusterSyncDown
         # The second part is for a job that has lost all targets, as when Kubernetes can't replace a pod. It ends after an hour.
         expr: |
@@ -198,4 +198,4 @@ groups:
           or (max by (job) (max_over_time(up{job=~"muster-sync.*"}[1h])) unless on (job) up)
         for: 3m
         labels: {severity: critical}
-        annotations: {summary: "A sync of the job {{ $labels.job }} is down. Without a sync, copies leave discovery after 15 minutes."}
+        annotations: {summary: "A sync in job {{ $labels.job }} is down. If no sync is running, copied instances drop out of discovery after 15 minutes."}

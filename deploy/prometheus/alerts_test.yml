@@ -14,7 +14,7 @@ tests:
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: critical, job: muster, instance: n2}
-            exp_annotations: {summary: Writes fail. Run 'muster cluster' on any node.}
+            exp_annotations: {summary: Writes are failing. Run 'muster cluster' on any node.}
 
   - name: all nodes are down
     interval: 15s
@@ -25,7 +25,7 @@ tests:
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: critical}
-            exp_annotations: {summary: Writes fail. Run 'muster cluster' on any node.}
+            exp_annotations: {summary: Writes are failing. Run 'muster cluster' on any node.}
 
   - name: a node restarts, and later there are four elections
     interval: 1m
@@ -38,7 +38,7 @@ tests:
         eval_time: 67m
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: The leader changes often. Run 'muster cluster events --since 1h'.}
+            exp_annotations: {summary: Leader elections are unusually frequent. Run 'muster cluster events --since 1h'.}
 
   - name: one commit in ten is slow
     interval: 1m
@@ -51,7 +51,7 @@ tests:
         eval_time: 15m
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: Writes are slow. Check the disks of the nodes and the network between them.}
+            exp_annotations: {summary: Writes are slow. Check disk latency and the network between the nodes.}
 
   - name: a proxy fails one call in ten to payments, one in a hundred to orders, and all to unknown names
     interval: 1m
@@ -69,7 +69,7 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, service: payments}
-            exp_annotations: {summary: Proxies get no response from payments. Run 'muster why payments'.}
+            exp_annotations: {summary: Proxies are not getting responses from payments. Run 'muster why payments'.}
 
   - name: one of two proxies has lost the registry
     interval: 1m
@@ -81,7 +81,7 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, instance: alone}
-            exp_annotations: {summary: The proxy alone can't reach the registry. It still calls the instances that it knows.}
+            exp_annotations: {summary: The proxy alone cannot reach the registry and is routing to cached instances.}
 
   - name: all instances go into maintenance in one of two clusters, while n3 is cut off
     interval: 1m
@@ -99,7 +99,7 @@ tests:
         eval_time: 2m
         exp_alerts: &down
           - exp_labels: {severity: critical, job: muster-services, service: web}
-            exp_annotations: {summary: "web has no healthy instance. Run 'muster why web'."}
+            exp_annotations: {summary: "web has no healthy instances. Run 'muster why web'."}
       - {alertname: MusterServiceDown, eval_time: 4m, exp_alerts: []}
       - {alertname: MusterNodeNotReady, eval_time: 4m, exp_alerts: []}
 
@@ -118,7 +118,7 @@ tests:
         eval_time: 8m
         exp_alerts: &failing
           - exp_labels: {severity: critical, job: muster-services, service: web}
-            exp_annotations: {summary: "At least 1% of the calls to web fail. Run 'muster calls web'."}
+            exp_annotations: {summary: "At least 1% of calls to web are failing. Run 'muster calls web'."}
       - {alertname: MusterServiceCallsFail, eval_time: 9m, exp_alerts: *failing}
       - {alertname: MusterServiceCallsFail, eval_time: 12m, exp_alerts: []}
 
@@ -179,7 +179,7 @@ tests:
         eval_time: 19m
         exp_alerts:
           - exp_labels: {severity: warning, job: muster-services}
-            exp_annotations: {summary: "Alerts for services can't fire. Check the job muster-services, and that its token may read the services."}
+            exp_annotations: {summary: "Service metrics are missing, so service alerts cannot fire. Check the muster-services job and its token's read access."}
 
   - name: both CAs expire in 90 days and 10 minutes
     interval: 1m
@@ -195,12 +195,12 @@ tests:
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The CA expires within 90 days, and the cluster stops then. Rotate it: see docs/guides/rotation.md."}
+            exp_annotations: {summary: "The CA expires within 90 days, at which point the cluster will stop working. To rotate it, see docs/guides/rotation.md."}
       - alertname: MusterServicesCAExpires
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The services' CA expires within 90 days, and mutual TLS fails then. Rotate it: see docs/guides/mutual-tls.md."}
+            exp_annotations: {summary: "The services CA expires within 90 days, at which point mTLS will fail. To rotate it, see docs/guides/mutual-tls.md."}
 
   - name: the certificate of n1 ends with the CA, and that of n2 before it
     interval: 1m
@@ -229,7 +229,7 @@ tests:
         eval_time: 14m
         exp_alerts: &differ
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The nodes have different CAs for services, or some have none. Run 'muster doctor'."}
+            exp_annotations: {summary: "The services CA differs between nodes or is missing on some of them. Run 'muster doctor'."}
       - {alertname: MusterServicesCAsDiffer, eval_time: 29m, exp_alerts: []}
       - {alertname: MusterServicesCAsDiffer, eval_time: 44m, exp_alerts: *differ}
 
@@ -248,7 +248,7 @@ tests:
         eval_time: 20m
         exp_alerts:
           - exp_labels: {severity: warning, job: j, service: web, version: "2", state: rolled_back}
-            exp_annotations: {summary: "The rollout of web 2 has failed. Run 'muster why web'."}
+            exp_annotations: {summary: "The rollout of web 2 failed. Run 'muster why web'."}
       - {alertname: MusterRolloutFailed, eval_time: 33m, exp_alerts: []}
 
   - name: a failover of three hours with an election, and a service that runs only at the other site
@@ -287,12 +287,12 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
-            exp_annotations: {summary: "The sync a can't read its source, so its instances may be stale. Its log says why."}
+            exp_annotations: {summary: "The sync a cannot read its source, so its instances may be stale. Check its log for the cause."}
       - alertname: MusterSyncRegistryFails
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: critical, instance: b}
-            exp_annotations: {summary: "The sync b can't update the registry, so its instances may expire. Its log says why."}
+            exp_annotations: {summary: "The sync b cannot update the registry, so its instances may expire. Check its log for the cause."}
 
   - name: one sync keeps refusing an entry, and one refuses it briefly
     interval: 1m
@@ -304,7 +304,7 @@ tests:
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
-            exp_annotations: {summary: "The sync a refuses entries of its source, and registers no new instances for them. Its log says why."}
+            exp_annotations: {summary: "The sync a is rejecting entries from its source and will not register new instances for them. Check its log for the cause."}
 
   - name: one sync dies, the pod of one vanishes, and the pod of one is replaced
     interval: 1m
@@ -321,7 +321,7 @@ tests:
         exp_alerts:
           - &dead
             exp_labels: {severity: critical, job: muster-sync, instance: a}
-            exp_annotations: {summary: "A sync of the job muster-sync is down. Without a sync, copies leave discovery after 15 minutes."}
+            exp_annotations: {summary: "A sync in job muster-sync is down. If no sync is running, copied instances drop out of discovery after 15 minutes."}
           - exp_labels: {severity: critical, job: muster-sync-gone}
-            exp_annotations: {summary: "A sync of the job muster-sync-gone is down. Without a sync, copies leave discovery after 15 minutes."}
+            exp_annotations: {summary: "A sync in job muster-sync-gone is down. If no sync is running, copied instances drop out of discovery after 15 minutes."}
       - {alertname: MusterSyncDown, eval_time: 65m, exp_alerts: [*dead]}

@@ -1,5 +1,6 @@
-// Command embedded uses the registry, health checks, load balancing and circuit breakers in one process, without a
-// Muster server. It calls three HTTP servers on loopback, takes them out in different ways, and ends.
+// Command embedded demonstrates the registry, health checks, load balancing and circuit breakers in
+// a single process, without a Muster server. It calls three HTTP servers on loopback, takes each
+// out of rotation in a different way, and exits.
 //
 //	go run ./examples/embedded
 package main
@@ -70,16 +71,17 @@ func run(ctx context.Context, out io.Writer) error {
 		}
 		fmt.Fprintf(out, "%s: %v\n", situation, results)
 	}
-	show("all are healthy")
+	show("all instances are healthy")
 
 	servers["p3"].broken.Store(true)
 	show("p3 passes its health check, but fails calls")
-	show("the circuit breaker of p3 is open")
+	show("p3's circuit breaker is open")
 	if err := reg.Deregister("payments", "p3"); err != nil {
 		return err
 	}
 
-	// The report applies until the next report, although the health check of p1 passes.
+	// A reported status stays in effect until the next report, even though p1's health check
+	// passes.
 	report := registry.Report{Status: registry.Unhealthy, Output: "no database"}
 	if err := reg.ReportHealth("payments", "p1", "", report); err != nil {
 		return err
@@ -101,7 +103,8 @@ func run(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// charge makes one call. It returns the ID of the instance that has responded, or why none has.
+// charge makes one call. It returns the ID of the instance that responded, or a description of the
+// failure.
 func charge(ctx context.Context, balancer *lb.Balancer) string {
 	instance, done, err := balancer.Pick(ctx, "payments")
 	if err != nil {
@@ -131,7 +134,7 @@ func post(ctx context.Context, url string) error {
 	return nil
 }
 
-// server is an instance of the service payments.
+// server is an instance of the payments service.
 type server struct {
 	*httptest.Server
 	broken atomic.Bool // whether /charge fails

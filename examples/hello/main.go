@@ -1,5 +1,5 @@
-// Command hello is a service that registers itself with plain HTTP requests, as an application in any language can do.
-// Go applications should use package client instead, as the example payments does.
+// Command hello is a service that registers itself using plain HTTP requests, which works from any
+// language. Go applications should use the client package instead, as the payments example does.
 //
 //	make build && bin/muster dev            # a registry
 //	go run ./examples/hello                 # in a second terminal
@@ -22,12 +22,12 @@ import (
 	"time"
 )
 
-// localNodes are the three nodes of muster dev.
+// localNodes lists the three nodes that 'muster dev' starts.
 const localNodes = "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320"
 
 func main() {
 	listen := flag.String("listen", "127.0.0.1:0", "address to listen on; clients must be able to reach it")
-	nodes := flag.String("muster", localNodes, "nodes of the registry")
+	nodes := flag.String("muster", localNodes, "comma-separated URLs of the registry nodes")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -39,7 +39,7 @@ func main() {
 	}
 }
 
-// run serves until ctx ends.
+// run serves until ctx is done.
 func run(ctx context.Context, listen string, nodes []string) error {
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", listen)
 	if err != nil {
@@ -55,7 +55,8 @@ func run(ctx context.Context, listen string, nodes []string) error {
 
 	path := fmt.Sprintf("/v1/services/hello/instances/hello-%d", address.Port)
 	instance := fmt.Sprintf(`{"address": %q, "port": %d}`, address.IP, address.Port)
-	// If ctx ends during the request, the instance may be registered nevertheless. It is then deregistered below.
+	// If ctx is canceled mid-request, the registration may still succeed, so fall through and
+	// deregister below.
 	if err := send(ctx, nodes, http.MethodPut, path, instance); err != nil && ctx.Err() == nil {
 		return err
 	}
@@ -72,8 +73,8 @@ func run(ctx context.Context, listen string, nodes []string) error {
 	return errors.Join(send(ctx, nodes, http.MethodDelete, path, ""), server.Shutdown(ctx))
 }
 
-// send sends a request to one node after the other until a node accepts or rejects it. Registering or deregistering the
-// same instance twice changes nothing, so it is safe to retry the request.
+// send tries each node in turn until one accepts or rejects the request. Registration and
+// deregistration are idempotent, so retrying is safe.
 func send(ctx context.Context, nodes []string, method, path, body string) error {
 	for n := 0; ; n++ {
 		retry, err := sendTo(ctx, nodes[n%len(nodes)], method, path, body)

@@ -1,12 +1,12 @@
-// Command payments is a service that the example shop calls by name.
-// You can start and stop any number of instances; no call fails.
+// Command payments is the service that the shop example calls by name. You can start and stop any
+// number of instances without causing failed calls.
 //
 //	make build && bin/muster dev            # a registry
 //	go run ./examples/payments              # in a second terminal, or in several
 //	go run ./examples/shop                  # in a third terminal
 //	curl -X POST http://127.0.0.1:8080/buy  # in a fourth terminal
 //
-// With OTEL_EXPORTER_OTLP_ENDPOINT, both services export their traces; see docs/guides/traces.md.
+// If OTEL_EXPORTER_OTLP_ENDPOINT is set, both services export traces; see docs/guides/traces.md.
 package main
 
 import (
@@ -28,14 +28,14 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// localNodes are the three nodes of muster dev.
+// localNodes lists the three nodes that 'muster dev' starts.
 const localNodes = "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320"
 
 func main() {
 	listen := flag.String("listen", "127.0.0.1:0", "address to listen on; clients must be able to reach it")
-	nodes := flag.String("muster", localNodes, "nodes of the registry")
+	nodes := flag.String("muster", localNodes, "comma-separated URLs of the registry nodes")
 	version := flag.String("version", "1", "version to register, for splits and rollouts")
-	broken := flag.Bool("broken", false, "fail every charge, to try a rollback")
+	broken := flag.Bool("broken", false, "fail every charge to demonstrate a rollback")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -47,7 +47,7 @@ func main() {
 	}
 }
 
-// run serves until ctx ends.
+// run serves until ctx is done.
 func run(ctx context.Context, listen string, nodes []string, version string, broken bool) error {
 	stopTraces, err := traces.Export(ctx, "payments")
 	if err != nil {
@@ -74,7 +74,7 @@ func run(ctx context.Context, listen string, nodes []string, version string, bro
 		w.Header().Set("Content-Type", "application/json")
 		_ = json.NewEncoder(w).Encode(map[string]string{"charged_by": address.String()})
 	})
-	// The handler continues the traces of callers.
+	// mesh.Handler propagates the trace context of incoming requests.
 	handler := mesh.Handler(routes)
 	server := &http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
 	served := make(chan error, 1)
@@ -91,14 +91,14 @@ func run(ctx context.Context, listen string, nodes []string, version string, bro
 	if err != nil {
 		return err
 	}
-	slog.Info("payments serves", "url", "http://"+address.String())
+	slog.Info("payments is listening", "url", "http://"+address.String())
 	select {
 	case err := <-served:
 		return err
 	case <-ctx.Done():
 	}
 
-	// Drain returns when no client calls this instance any more.
+	// Drain returns once all clients have stopped sending traffic to this instance.
 	drainCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	if err := registration.Drain(drainCtx); err != nil {

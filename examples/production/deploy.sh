@@ -26,7 +26,7 @@ upload() {
 check_version() {
 	cd "/srv/$service"
 	[[ -d $version && ! -L $version ]] && exit
-	echo "$HOSTNAME has no version $version of $service, only:" && ls -dgot -- [0-9a-f]???????
+	echo "$HOSTNAME: version $version of $service not found; available versions:" && ls -dgot -- [0-9a-f]???????
 	exit 1
 }
 
@@ -49,12 +49,12 @@ activate() {
 	status=$(systemctl show --value --property StatusText "$service")
 	log=$(journalctl --quiet --unit "$service" --since "$start" --output cat | tail -n 50)
 	if [[ ! -e good ]]; then
-		systemctl -q disable --now "$service" && outcome="is stopped"
+		systemctl -q disable --now "$service" && outcome="stopped the service"
 	elif restart_with "$(readlink good)"; then
-		outcome="runs $(readlink good) again"
+		outcome="rolled back to $(readlink good)"
 	fi
-	outcome=${outcome:-is set back to $(readlink good), but has not started}
-	printf '%s\n' "$log" "$status" "$HOSTNAME: $service $version has failed, and the service $outcome"
+	outcome=${outcome:-tried to roll back to $(readlink good), which also failed to start}
+	printf '%s\n' "$log" "$status" "$HOSTNAME: $service $version failed; $outcome"
 	exit 1
 }
 
@@ -75,7 +75,7 @@ fi
 
 # Restart nothing until all machines are up and have the version.
 for machine in $machines; do
-	on "$machine" true || { echo "nothing was restarted; to deploy without $machine, set MACHINES to the others" && exit 1; }
+	on "$machine" true || { echo "nothing was restarted; to deploy without $machine, set MACHINES to the remaining machines" && exit 1; }
 	if [[ -v archive ]] && on "$machine" "test ! -d /srv/$service/$version"; then
 		echo "$machine: uploading $service $version"
 		gzip <"$archive" | on "$machine" upload
@@ -86,8 +86,8 @@ done
 for machine in $machines; do
 	echo "$machine: restarting $service with $version"
 	on "$machine" activate && continue
-	(($? == 1)) || echo "the connection was interrupted, and the restart may continue; see 'muster rollout status $service'"
-	echo "the deploy has stopped at $machine"
+	(($? == 1)) || echo "connection lost, but the restart may still be in progress; see 'muster rollout status $service'"
+	echo "deploy aborted at $machine"
 	exit 1
 done
-echo "$service $version runs on $machines"
+echo "$service $version is running on $machines"

@@ -1,7 +1,8 @@
-// Command shop is a service that calls the example payments by name. See that example for how to run both.
+// Command shop is a service that calls the payments example by name. See that example for how to
+// run both.
 //
-// The transport of the HTTP client sends requests for http://payments to a healthy instance of payments. After the
-// first call, this works even if the registry is down.
+// The HTTP client's transport routes requests for http://payments to a healthy payments instance.
+// After the first call, this keeps working even if the registry is down.
 package main
 
 import (
@@ -22,12 +23,12 @@ import (
 	"github.com/musterhq/muster/examples/traces"
 )
 
-// localNodes are the three nodes of muster dev.
+// localNodes lists the three nodes that 'muster dev' starts.
 const localNodes = "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1:7320"
 
 func main() {
 	listen := flag.String("listen", "127.0.0.1:8080", "address to listen on")
-	nodes := flag.String("muster", localNodes, "nodes of the registry")
+	nodes := flag.String("muster", localNodes, "comma-separated URLs of the registry nodes")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -39,7 +40,7 @@ func main() {
 	}
 }
 
-// run serves until ctx ends.
+// run serves until ctx is done.
 func run(ctx context.Context, listen string, nodes []string) error {
 	stopTraces, err := traces.Export(ctx, "shop")
 	if err != nil {
@@ -78,7 +79,7 @@ func run(ctx context.Context, listen string, nodes []string) error {
 	return server.Shutdown(shutdownCtx)
 }
 
-// charge calls payments. The context carries the trace.
+// charge calls the payments service. The trace context is propagated through ctx.
 func charge(ctx context.Context, services *http.Client) (receipt []byte, err error) {
 	order := strings.NewReader(`{"cents": 1999}`)
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://payments/charge", order)
@@ -93,7 +94,7 @@ func charge(ctx context.Context, services *http.Client) (receipt []byte, err err
 	defer response.Body.Close()
 	receipt, err = io.ReadAll(response.Body)
 	if err == nil && response.StatusCode != http.StatusOK {
-		err = fmt.Errorf("payments responds %s: %s", response.Status, receipt)
+		err = fmt.Errorf("payments returned %s: %s", response.Status, receipt)
 	}
 	return receipt, err
 }

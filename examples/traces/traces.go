@@ -1,5 +1,5 @@
-// Package traces turns on OpenTelemetry for the examples.
-// Muster's SDK and mesh use the global provider, so they need no setting.
+// Package traces enables OpenTelemetry tracing for the examples. The Muster SDK and mesh use the
+// global tracer provider, so they require no further configuration.
 package traces
 
 import (
@@ -17,8 +17,8 @@ import (
 	sdktrace "go.opentelemetry.io/otel/sdk/trace"
 )
 
-// Export sends the spans of the application to OTEL_EXPORTER_OTLP_ENDPOINT, if that is set.
-// Call stop before the application exits, to send the remaining spans.
+// Export exports the application's spans to OTEL_EXPORTER_OTLP_ENDPOINT, if that variable is set.
+// Call stop before the application exits to flush the remaining spans.
 func Export(ctx context.Context, service string) (stop func(), err error) {
 	endpoint := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT"), os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT"))
 	disabled := os.Getenv("OTEL_TRACES_EXPORTER") == "none" || os.Getenv("OTEL_SDK_DISABLED") == "true"
@@ -42,7 +42,7 @@ func Export(ctx context.Context, service string) (stop func(), err error) {
 		sdktrace.WithResource(resource.NewSchemaless(name)),
 	)
 	otel.SetTracerProvider(provider)
-	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { slog.Error("tracing has failed", "error", err) }))
+	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) { slog.Error("tracing error", "error", err) }))
 	return func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
 		defer cancel()

@@ -1,24 +1,25 @@
-// Package check lets the nodes of a cluster check service instances together.
+// Package check distributes health checks across the nodes of a cluster.
 //
-// Every node has a [Checker] with a [Scheduler]. Each instance is assigned to one node, which runs
-// the checks of the instance. If the instance does not respond, the node asks two others to check
-// it as well. When the status of a check has to change, the node reports a [Result] to the leader.
-// The leader's [Evaluator] writes the new status to the Raft log.
+// Every node runs a [Checker] with a [Scheduler]. Each instance is assigned to one node, which runs
+// its checks. If the instance does not respond, that node asks two other nodes to confirm the
+// failure. When the status of a check needs to change, the node reports a [Result] to the leader,
+// whose [Evaluator] writes the new status to the Raft log.
 //
-// # Limits
+// # Safeguards
 //
-// A broken network must not look like broken instances. Therefore:
+// A network failure must not be mistaken for a failure of the instances, so the following rules
+// apply:
 //
-//   - An instance that refuses connections or does not respond becomes unhealthy only if a second
-//     node can't reach it either. So a node that has lost its network takes no instance out of
-//     discovery.
-//   - Timeouts take out at most a fifth of the instances of a service in a zone per minute, unless
-//     a third of the service's instances have responded since the timeouts began.
-//   - An instance that failed several times within a few minutes must pass its checks for a while
-//     before it returns.
+//   - An instance that refuses connections or does not respond is marked unhealthy only if a second
+//     node cannot reach it either. A node that loses network connectivity therefore cannot remove
+//     instances from discovery.
+//   - Timeouts remove at most one fifth of a service's instances per zone per minute. This limit
+//     does not apply if a third of the service's instances have responded since the timeouts began.
+//   - An instance that fails several times within a few minutes must keep passing its checks for a
+//     hold period before it returns to discovery.
 //
-// A node reports a result again at every run until the registry shows the new status. Reports may
-// therefore get lost, and a new leader needs no state from the previous leader.
+// A node repeats its report after every run until the registry reflects the new status. Lost
+// reports are therefore harmless, and a new leader does not need any state from its predecessor.
 //
 // This package is part of the Muster server. It is not a stable API.
 package check

@@ -52,7 +52,7 @@ func (e *Evaluator) HandleReport(ctx context.Context, results []Result) (none rp
 	// The size is limited because each result can need a log entry of its own, and all other
 	// reports wait meanwhile.
 	if len(results) > maxBatch {
-		return none, fmt.Errorf("a report has %d check results instead of at most %d", len(results), maxBatch)
+		return none, fmt.Errorf("report contains %d check results; at most %d are allowed", len(results), maxBatch)
 	}
 	if err := e.evaluating.Acquire(ctx, 1); err != nil {
 		return none, err

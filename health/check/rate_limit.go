@@ -69,7 +69,7 @@ func (l *rateLimit) probe(
 	// another address. That failure must not count, because the busy address might have passed.
 	if to := busy.Load(); to != nil && !result.Outcome.Good() {
 		l.delayed.Add(1)
-		return probe.Result{Outcome: probe.Error, Output: "delayed by the limit check_rate"}, to
+		return probe.Result{Outcome: probe.Error, Output: "delayed by the per-address rate limit (check_rate)"}, to
 	}
 	return result, nil
 }

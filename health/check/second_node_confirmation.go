@@ -78,7 +78,7 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	c.setUnreachable(r.Instance.Address, twoRuns+confirmDelay)
 	result.Status = registry.Warning
 	result.Reason = registry.ReasonPartlyReachable
-	result.Output = fmt.Sprintf("%s can reach the instance, %s can't (%s)",
+	result.Output = fmt.Sprintf("%s can reach the instance, but %s cannot (%s)",
 		strings.Join(reached, ", "), strings.Join(missed, ", "), r.Result.Output)
 	result.SeenBy = slices.Concat(reached, missed)
 	return true
@@ -123,7 +123,7 @@ func (c *Checker) HandleConfirm(ctx context.Context, target probe.Target) (Confi
 		Checks:   []registry.Check{target.Check},
 	}
 	if err := registered.Validate(); err != nil {
-		return Confirmation{}, fmt.Errorf("invalid request to confirm a check: %w", err)
+		return Confirmation{}, fmt.Errorf("invalid check confirmation request: %w", err)
 	}
 
 	// The next confirmation must not reuse this connection: the instance may accept no new

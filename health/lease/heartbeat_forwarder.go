@@ -52,8 +52,8 @@ const (
 )
 
 var (
-	errStopping = fmt.Errorf("%w for heartbeats: this node is stopping", fault.ErrNoLeader)
-	errTimeout  = fmt.Errorf("%w that acknowledged all heartbeats within %s", fault.ErrNoLeader, forwardTimeout)
+	errStopping = fmt.Errorf("%w: cannot forward heartbeats because this node is shutting down", fault.ErrNoLeader)
+	errTimeout  = fmt.Errorf("%w: heartbeats were not acknowledged within %s", fault.ErrNoLeader, forwardTimeout)
 )
 
 // Cluster has the methods of [node.Log] and [node.Peers] that this package needs.
@@ -250,9 +250,9 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 	case ctx.Err() != nil:
 		return errStopping
 	case err != nil:
-		return fmt.Errorf("%w has renewed the leases: %s", fault.ErrNoLeader, err.Error())
+		return fmt.Errorf("%w: failed to renew leases: %s", fault.ErrNoLeader, err.Error())
 	case len(results) != len(all) || slices.Max(results) > conflict:
-		return errors.New("the leader's response does not match the heartbeats")
+		return errors.New("response from leader does not match the forwarded heartbeats")
 	}
 	for n, h := range all {
 		h.result = results[n]

@@ -121,7 +121,7 @@ func (m *Manager) handleRenew(ctx context.Context, r renewRequest) ([]result, er
 	// The lengths are limited because the leader keeps the ID for its whole term, and the history
 	// keeps the name.
 	if max(len(r.Via), len(r.Node)) > registry.MaxNameBytes {
-		return nil, fmt.Errorf("%w: the name or the Raft ID of the forwarding node is too long", registry.ErrInvalid)
+		return nil, fmt.Errorf("%w: name or Raft ID of the forwarding node is too long", registry.ErrInvalid)
 	}
 
 	heartbeats := make([]Heartbeat, len(r.Heartbeats))

@@ -24,11 +24,11 @@ func (m *Manager) expire(ctx context.Context, term uint64, ops []operation.Opera
 	}
 	defer m.lessor.unreachableLeader.Store(false)
 	if m.cluster.ReadyTerm() == term && ctx.Err() == nil {
-		m.logger.Warn("no majority of the voters can call this leader, so no lease expires")
+		m.logger.Warn("leader is not reachable from a quorum of voters; suspending lease expiry")
 	}
 	for concurrent.Sleep(ctx, pingInterval) {
 		if m.cluster.MajorityCanCall(ctx) {
-			m.logger.Info("a majority can call this leader again; all leases get a full TTL")
+			m.logger.Info("leader is reachable from a quorum again; resetting all leases to their full TTL")
 			return
 		}
 	}

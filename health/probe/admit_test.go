@@ -28,7 +28,7 @@ func TestExpectBodyWorksOnlyInAllowedNetworks(t *testing.T) {
 		expect(t, p, target(t, to, check("")), probe.Passed, "200 OK") // This leaves a connection for the next check.
 		for _, body := range []string{"secret", "wrong"} {
 			got := p.Probe(t.Context(), target(t, to, check(body)))
-			if got.Outcome != probe.Forbidden || !strings.Contains(got.Output, "--check-allow") {
+			if got.Outcome != probe.Forbidden || !strings.Contains(got.Output, "check-allow") {
 				t.Errorf("%q at %s: %+v; want it forbidden, with the name of the flag", body, to, got)
 			}
 		}

@@ -72,9 +72,9 @@ func explain(err error, t *Target) Result {
 	}
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		if dns.IsNotFound {
-			return Result{Outcome: Timeout, Output: fmt.Sprintf("the name %s does not resolve", t.Address)}
+			return Result{Outcome: Timeout, Output: fmt.Sprintf("host name %s does not resolve", t.Address)}
 		}
-		return Result{Outcome: Timeout, Output: fmt.Sprintf("no name server answered for %s", t.Address)}
+		return Result{Outcome: Timeout, Output: fmt.Sprintf("DNS lookup for %s failed", t.Address)}
 	}
 	if isTimeout(err) {
 		return Result{Outcome: Timeout, Output: fmt.Sprintf("no response within %v", t.timeout())}
@@ -84,7 +84,7 @@ func explain(err error, t *Target) Result {
 		case syscall.ECONNREFUSED, windowsRefused:
 			return Result{Outcome: Refused, Output: "connection refused"}
 		case syscall.ECONNRESET, syscall.EPIPE, syscall.ECONNABORTED, windowsReset, windowsAborted:
-			return Result{Outcome: Failed, Output: "connection reset before a response"}
+			return Result{Outcome: Failed, Output: "connection reset before a response was received"}
 		case syscall.EHOSTUNREACH, syscall.ENETUNREACH, syscall.EHOSTDOWN,
 			windowsHostUnreachable, windowsNetUnreachable, windowsHostDown:
 			return Result{Outcome: Timeout, Output: "no route to host"}
@@ -93,7 +93,7 @@ func explain(err error, t *Target) Result {
 		}
 	}
 	if isClosed(err) {
-		return Result{Outcome: Failed, Output: "connection closed before the end of the response"}
+		return Result{Outcome: Failed, Output: "connection closed before the response was complete"}
 	}
 	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" {
 		return Result{Outcome: Error, Output: err.Error()}
@@ -108,7 +108,7 @@ func explain(err error, t *Target) Result {
 		return Result{Outcome: Failed, Output: "TLS: " + explainCertificate(certificate)}
 	}
 	if t.Check.TLS || t.Identity != "" {
-		return Result{Outcome: Failed, Output: "the TLS handshake failed or the response is invalid"}
+		return Result{Outcome: Failed, Output: "TLS handshake failed or the response was invalid"}
 	}
 	return Result{Outcome: Failed, Output: "invalid response"}
 }

@@ -48,7 +48,7 @@ type ForbiddenError struct {
 
 // Error returns the address and the reason.
 func (e *ForbiddenError) Error() string {
-	return fmt.Sprintf("checks of %s are forbidden: %s", e.Address, e.Reason)
+	return fmt.Sprintf("health checks to %s are forbidden: %s", e.Address, e.Reason)
 }
 
 // Check returns a [ForbiddenError] if the address must not be probed. Any other error means that
@@ -60,7 +60,7 @@ func (g *Guard) Check(to netip.AddrPort) error {
 			return err
 		}
 		if own {
-			return &ForbiddenError{Address: to, Reason: "the registry itself listens there"}
+			return &ForbiddenError{Address: to, Reason: "the address is one of the registry's own endpoints"}
 		}
 		if reason := g.forbids(a); reason != "" {
 			return &ForbiddenError{Address: to, Reason: reason}
@@ -75,19 +75,20 @@ func (g *Guard) allowsBody(a netip.Addr) bool { return g.AnyBody || contains(g.A
 func (g *Guard) forbids(a netip.Addr) string {
 	switch {
 	case a.IsUnspecified() || thisNetwork.Contains(a):
-		return "the address is unspecified"
+		return "unspecified addresses cannot be checked"
 	case a.IsMulticast() || a == broadcast:
-		return "it is a multicast or broadcast address"
+		return "multicast and broadcast addresses cannot be checked"
 	case contains(g.Deny, a):
-		return "it is denied by --check-deny"
+		return "the address is blocked by the check-deny setting"
 	case contains(g.Allow, a):
 		return ""
 	case a.IsLinkLocalUnicast():
-		return "the address is link-local; use --check-allow to allow it"
+		return "the address is link-local; add it to the check-allow setting to allow it"
 	case ipaddr.IsMetadataService(a):
-		return "it is the metadata service of a cloud; use --check-allow to allow it"
+		return "the address belongs to a cloud metadata service; add it to the check-allow setting to allow it"
 	case a.IsLoopback() && !g.Loopback:
-		return "it is a loopback address, and this node listens on others; use --check-allow to allow it"
+		return "loopback addresses are blocked because this node listens on a non-loopback address; " +
+			"add the address to the check-allow setting to allow it"
 	default:
 		return ""
 	}
@@ -123,7 +124,7 @@ func isLocal(a netip.Addr) (bool, error) {
 	}
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
-		return false, fmt.Errorf("list the addresses of this machine: %w", err)
+		return false, fmt.Errorf("list local interface addresses: %w", err)
 	}
 	return slices.ContainsFunc(addresses, func(address net.Addr) bool {
 		p, err := netip.ParsePrefix(address.String())

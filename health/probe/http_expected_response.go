@@ -30,7 +30,7 @@ func (p *Prober) probeHTTP(ctx context.Context, t *Target) (Result, error) {
 		return Result{}, err
 	}
 	if !bytes.Contains(body, []byte(t.Check.ExpectBody)) {
-		output := fmt.Sprintf("%s, but the first %d bytes of the body lack the expected string", r.Output, maxBody)
+		output := fmt.Sprintf("%s, but the expected string is not in the first %d bytes of the body", r.Output, maxBody)
 		return Result{Outcome: Failed, Output: output}, nil
 	}
 	return r, nil
@@ -46,10 +46,10 @@ func evaluateStatus(code, expected int) Result {
 	case code == http.StatusTooManyRequests:
 		return Result{Outcome: Warning, Output: output}
 	case isRedirect(code) && !isRedirect(expected):
-		rule := fmt.Sprintf("a check follows at most %d redirects, and only to the same address and port", maxRedirects)
+		rule := fmt.Sprintf("checks follow at most %d redirects, and only to the same address and port", maxRedirects)
 		return Result{Outcome: Failed, Output: output + "; " + rule}
 	case expected != 0:
-		return Result{Outcome: Failed, Output: fmt.Sprintf("%s instead of %d", output, expected)}
+		return Result{Outcome: Failed, Output: fmt.Sprintf("%s, expected %d", output, expected)}
 	default:
 		return Result{Outcome: Failed, Output: output}
 	}

@@ -37,7 +37,7 @@ func TestHTTPStatusAndBody(t *testing.T) {
 		{"200-0", "", 0, probe.Passed, "200 OK"},
 		{"299-0", "", 0, probe.Passed, "299"},
 		{"204-0", "", 204, probe.Passed, "204 No Content"},
-		{"200-0", "", 204, probe.Failed, "200 OK instead of 204"},
+		{"200-0", "", 204, probe.Failed, "200 OK, expected 204"},
 		{"503-0", "", 0, probe.Failed, "503 Service Unavailable"},
 		{"503-0", "", 503, probe.Passed, "503 Service Unavailable"},
 		{"429-0", "", 0, probe.Warning, "429 Too Many Requests"},
@@ -46,9 +46,9 @@ func TestHTTPStatusAndBody(t *testing.T) {
 		{"200-4090", "all is", 0, probe.Passed, "200 OK"},
 		{
 			"200-4091", "all is", 0, probe.Failed,
-			"200 OK, but the first 4096 bytes of the body lack the expected string",
+			"200 OK, but the expected string is not in the first 4096 bytes of the body",
 		},
-		{"200-0", "ill", 0, probe.Failed, "200 OK, but the first 4096 bytes of the body lack the expected string"},
+		{"200-0", "ill", 0, probe.Failed, "200 OK, but the expected string is not in the first 4096 bytes of the body"},
 	} {
 		for range 2 { // on a new and on a reused connection
 			check := registry.Check{
@@ -105,7 +105,7 @@ func TestRedirectToAnotherPortIsNotFollowed(t *testing.T) {
 // The output must not contain what the server sent, because it need not be an HTTP server.
 func TestInvalidHTTPResponseFails(t *testing.T) {
 	p := newProber(t, probe.Config{})
-	const closed, invalid = "connection closed before the end of the response", "invalid response"
+	const closed, invalid = "connection closed before the response was complete", "invalid response"
 	for name, c := range map[string]struct{ response, output string }{
 		"nothing":          {"", closed},
 		"another protocol": {"SSH-2.0-secret\r\n", invalid},
@@ -151,7 +151,7 @@ func TestCertificateIsVerified(t *testing.T) {
 	expect(t, other, target(t, address, c), probe.Passed, "200 OK")
 
 	plain := startHTTP(t, func(http.ResponseWriter, *http.Request) {})
-	expect(t, trusting, target(t, plain, c), probe.Failed, "the TLS handshake failed or the response is invalid")
+	expect(t, trusting, target(t, plain, c), probe.Failed, "TLS handshake failed or the response was invalid")
 	c.TLS, c.TLSSkipVerify = false, false
 	expect(t, trusting, target(t, address, c), probe.Failed, "400 Bad Request")
 }

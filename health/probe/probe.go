@@ -159,7 +159,7 @@ func (p *Prober) control(ctx context.Context, _, address string, _ syscall.RawCo
 	return p.admit(ctx.Value(probeKey{}).(runningProbe).target, to)
 }
 
-var errNotAdmitted = &net.OpError{Op: "dial", Err: errors.New("the check may not run now")}
+var errNotAdmitted = &net.OpError{Op: "dial", Err: errors.New("check is not allowed to run at this time")}
 
 // admit returns an error unless both the guard and [Target.Admit] let a check use an address.
 func (p *Prober) admit(t *Target, to netip.AddrPort) error {
@@ -170,8 +170,8 @@ func (p *Prober) admit(t *Target, to netip.AddrPort) error {
 		if t.Check.ExpectBody != "" && !p.config.Guard.allowsBody(a) {
 			return &ForbiddenError{
 				Address: to,
-				Reason: "expect_body works only in networks that --check-allow lists; " +
-					"remove expect_body, or ask the operator to add the network",
+				Reason: "expect_body is only allowed for networks listed in the check-allow setting; " +
+					"remove expect_body or ask the operator to add the network",
 			}
 		}
 		if t.Admit != nil && !t.Admit(netip.AddrPortFrom(a, to.Port())) {

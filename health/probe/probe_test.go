@@ -116,7 +116,8 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 			}
 		}
 		expect(t, p, target(t, "169.254.169.254:80", registry.Check{Type: registry.CheckHTTP}), probe.Forbidden,
-			"checks of 169.254.169.254:80 are forbidden: the address is link-local; use --check-allow to allow it")
+			"health checks to 169.254.169.254:80 are forbidden: the address is link-local; "+
+				"add it to the check-allow setting to allow it")
 	}
 	if n := dialed.Load(); n > 0 {
 		t.Errorf("%d connections; want none", n)
@@ -129,7 +130,7 @@ func TestUnresolvableNameIsTimeout(t *testing.T) {
 	}}
 	to := target(t, "web.example:80", registry.Check{Type: registry.CheckTCP})
 	expect(t, newProber(t, probe.Config{Resolver: noServer}), to, probe.Timeout,
-		"no name server answered for web.example")
+		"DNS lookup for web.example failed")
 }
 
 // Slow: four probes must time out on real sockets.

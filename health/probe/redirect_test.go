@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-const notFollowed = "302 Found; a check follows at most 5 redirects, and only to the same address and port"
+const notFollowed = "302 Found; checks follow at most 5 redirects, and only to the same address and port"
 
 func TestRedirectsToTheSameAddressAndPortAreFollowed(t *testing.T) {
 	address := startHTTP(t, func(w http.ResponseWriter, r *http.Request) {
@@ -71,7 +71,7 @@ func TestRedirectsAreLimited(t *testing.T) {
 	to.Check.Path = "/6"
 	expect(t, p, to, probe.Failed, notFollowed)
 	to.Check.Path, to.Check.ExpectStatus = "/1", http.StatusMovedPermanently
-	expect(t, p, to, probe.Failed, "302 Found instead of 301")
+	expect(t, p, to, probe.Failed, "302 Found, expected 301")
 	to.Check.ExpectStatus, to.DisableRedirects = 0, true
 	expect(t, p, to, probe.Failed, notFollowed)
 }

@@ -200,27 +200,27 @@ func TestRefusalsNameWhatIsMissing(t *testing.T) {
 		a, unchanged := c.from("10.0.0.1"), c.wantNoWrite()
 		const badHost = `"Check": {"HTTP": "http://localhost", "Interval": "1s", "Header": {"Host": ["/"]}}`
 		for fields, text := range map[string]string{
-			badHost: "Host must be",
+			badHost: "Host header",
 
-			`"Check": {"Args": ["/bin/true"], "Interval": "1s"}`:          "no script or Docker checks",
-			`"Check": {"UDP": "localhost:53", "Interval": "1s"}`:          "no UDP",
-			`"Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}`:           "third machine",
-			`"Check": {"HTTP": "http://u:p@localhost", "Interval": "1s"}`: "no password",
+			`"Check": {"Args": ["/bin/true"], "Interval": "1s"}`:          "script or Docker checks",
+			`"Check": {"UDP": "localhost:53", "Interval": "1s"}`:          "support UDP",
+			`"Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}`:           "other machines",
+			`"Check": {"HTTP": "http://u:p@localhost", "Interval": "1s"}`: "without a password",
 			`"Connect": {"SidecarService": {}}`:                           "Connect",
 			`"Connect": {"Native": true}`:                                 "Connect",
 			`"Proxy": {"Upstreams": [{"Config": {"a": [[1]]}}]}`:          "must not contain lists",
 			`"Check": {"Name": "only a name"}`:                            "TTL must be",
 			`"Kind": "connect-proxy"`:                                     "Connect",
-			`"Namespace": "team"`:                                         "no namespaces",
+			`"Namespace": "team"`:                                         "namespaces",
 			`"Name": "_hosts"`:                                            "reserved",
 			`"Name": "_hosts", "ID": "host"`:                              "reserved",
 		} {
 			a.want(400, text, "PUT", "agent/service/register", `{"Name": "web", `+fields+`}`)
 		}
 		for path, text := range map[string]string{
-			"kv/a": "no key-value store", "txn": "no key-value store", "session/create": "no sessions",
-			"event/fire/x": "no user events",
-			"query":        "no prepared queries", "connect/intentions": "Connect", "config": "Connect",
+			"kv/a": "key-value store", "txn": "key-value store", "session/create": "sessions",
+			"event/fire/x": "user events",
+			"query":        "prepared queries", "connect/intentions": "Connect", "config": "Connect",
 			"agent/leave": "no agents",
 		} {
 			a.want(501, text, "PUT", path, "{}")
@@ -272,7 +272,7 @@ func TestInstanceCanNotOutgrowARecordOfASnapshot(t *testing.T) {
 		for n := range 8 {
 			a.put("agent/check/register", fmt.Sprintf(check, n))
 		}
-		a.want(400, "bytes of text together", "PUT", "agent/check/register", fmt.Sprintf(check, 8))
+		a.want(400, "size of checks and tags", "PUT", "agent/check/register", fmt.Sprintf(check, 8))
 	})
 }
 

@@ -38,7 +38,7 @@ func (r *serviceRequest) instance(service string, host node.Host, agent bool) (r
 		return registry.Instance{}, badRequest("Invalid Weights: Passing must be greater than 0")
 	}
 	if r.Port != 0 && len(r.Ports) > 0 {
-		return registry.Instance{}, badRequest("Validation failed: a service has either Port or Ports")
+		return registry.Instance{}, badRequest("Validation failed: Port and Ports are mutually exclusive")
 	}
 	if err := checkNamespace(r.Namespace, r.Partition); err != nil {
 		return registry.Instance{}, err
@@ -146,7 +146,7 @@ func (c *call) editInstance(id string, change func(*node.Edit, *registry.Instanc
 		}
 		if i == nil {
 			return refuse(http.StatusNotFound,
-				"Unknown service ID %q on the host %s; for an instance of another host, use the catalog's endpoints",
+				"Unknown service ID %q on host %s; use the catalog endpoints for instances on other hosts",
 				id, e.Hosts.OfCaller().Name)
 		}
 		return change(e, i)
@@ -165,7 +165,7 @@ func (c *call) maintenance() (m registry.Maintenance, err error) {
 	if c.params.Get("enable") == "" {
 		return m, badRequest("Missing value for enable")
 	}
-	m.Reason = asReason(cmp.Or(c.params.Get("reason"), "Maintenance mode is enabled, and no reason was given"))
+	m.Reason = asReason(cmp.Or(c.params.Get("reason"), "Maintenance mode is enabled, but no reason was provided"))
 	m.Enabled, err = c.flag("enable")
 	return m, err
 }
@@ -238,7 +238,7 @@ func deregisterCheck(c *call) (Response, error) {
 }
 
 func (c *call) unknownCheck() error {
-	return refuse(http.StatusNotFound, "Unknown check ID %q on the host %s", c.argument, c.caller.Address)
+	return refuse(http.StatusNotFound, "Unknown check ID %q on host %s", c.argument, c.caller.Address)
 }
 
 func reportAs(status registry.Status) func(*call) (Response, error) {

@@ -208,7 +208,7 @@ func TestRoutesWithOtherFieldsDoNotShareACompiledFilter(t *testing.T) {
 		a := c.from("10.0.0.1")
 		a.register(`{"Name": "web", "ID": "a", "Port": 80}`)
 		a.wantValues("health/service/web?filter=Service.Port==80", "Service.ID", "a")
-		a.want(500, "there is no field", "GET", "catalog/service/web?filter=Service.Port==80", "")
+		a.want(500, "unknown field", "GET", "catalog/service/web?filter=Service.Port==80", "")
 	})
 }
 

@@ -145,7 +145,7 @@ func (r *catalogCheck) addTo(e *node.Edit, host node.Host, hostName string) erro
 	status, known := parseStatus(cmp.Or(r.Status, critical))
 	switch {
 	case id == "":
-		return badRequest("Must provide the CheckID or the Name of each check")
+		return badRequest("Must provide a CheckID or Name for each check")
 	case !known:
 		return badRequest("Invalid status %.100q for check %q", r.Status, id)
 	case r.Node != "" && !strings.EqualFold(r.Node, hostName):

@@ -62,7 +62,7 @@ func (r *checkRequest) isProbe() bool {
 func (r *checkRequest) missingFeature() string {
 	switch {
 	case len(r.Args)+len(r.ScriptArgs) > 0, r.Script != "", r.DockerContainerID != "":
-		return "script or Docker checks; run the script yourself, and report its result to a TTL check"
+		return "script or Docker checks; run the script yourself and report its result to a TTL check"
 	case r.UDP != "", r.H2PING != "", r.OSService != "", r.AliasNode != "", r.AliasService != "":
 		return "UDP, H2PING, OSService or alias checks; use an HTTP, TCP, gRPC or TTL check"
 	case r.TCPUseTLS:
@@ -92,9 +92,9 @@ func (r *checkRequest) check(from *call, id string, i *registry.Instance, host n
 	isProbe := r.isProbe()
 	switch {
 	case missing != "":
-		return c, badRequest("Invalid check: Muster has no %s", missing)
+		return c, badRequest("Invalid check: Muster does not support %s", missing)
 	case !known:
-		return c, badRequest("Invalid check: the status must be passing, warning or critical, not %.100q", r.Status)
+		return c, badRequest("Invalid check: status must be passing, warning or critical, not %.100q", r.Status)
 	case r.Interval > 0 && r.TTL > 0:
 		return c, badRequest("Invalid check: Interval and TTL cannot both be specified")
 	case isProbe && r.Interval <= 0:

@@ -43,7 +43,7 @@ func (r *checkRequest) setTarget(from *call, c *registry.Check, i *registry.Inst
 	address, port, _ := net.SplitHostPort(target)
 	c.Port, _ = strconv.Atoi(port)
 	if c.Port <= 0 {
-		return badRequest("Invalid check: %.300q does not have the form host:port", target)
+		return badRequest("Invalid check: %.300q must be in host:port format", target)
 	}
 	c.TLSSkipVerify = c.TLS && r.TLSSkipVerify
 
@@ -77,7 +77,7 @@ func (r *checkRequest) setHTTP(c *registry.Check) (*url.URL, error) {
 	u, err := url.Parse(r.HTTP)
 	if err != nil || !isCheckURL(u) {
 		return nil, badRequest(
-			"Invalid check: HTTP must be a URL that begins with http:// or https:// and has no password")
+			"Invalid check: HTTP must be an http:// or https:// URL without a password")
 	}
 
 	c.Type = registry.CheckHTTP
@@ -109,9 +109,9 @@ func (c *call) checkAddress(address string, i *registry.Instance, host node.Host
 
 	to, err := c.node.ResolveCheckName(c.request.Context(), c.caller, address, i.Address, host.Address)
 	if to == "" && err == nil {
-		err = badRequest("Invalid check: Muster does not check a third machine; "+
-			"%.300q must be localhost, the service's Address %q, the address %s of its host, "+
-			"or a name that the nodes resolve to one of these addresses",
+		err = badRequest("Invalid check: checks cannot target other machines; "+
+			"%.300q must be localhost, the service address %q, the host address %s, or a name that the Muster nodes "+
+			"resolve to one of these",
 			address, i.Address, host.Address)
 	}
 	return to, err

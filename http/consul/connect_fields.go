@@ -44,7 +44,7 @@ func (s *settings) UnmarshalJSON(b []byte) error {
 	for _, value := range *s {
 		switch value.(type) {
 		case []any, map[string]any:
-			return errors.New("the Config of an upstream must not contain lists or objects")
+			return errors.New("upstream Config must not contain lists or objects")
 		}
 	}
 	return nil

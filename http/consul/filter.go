@@ -78,11 +78,11 @@ func takeFilter[T any](c *call) error {
 
 func compileFilter(expression string, element reflect.Type) (*filter, error) {
 	if len(expression) > maxFilterBytes {
-		return nil, fmt.Errorf("the filter is longer than %d bytes", maxFilterBytes)
+		return nil, fmt.Errorf("filter is longer than %d bytes", maxFilterBytes)
 	}
 	parsed, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
 	if err != nil {
-		return nil, fmt.Errorf("%w; a filter may have about three levels of parentheses", err)
+		return nil, fmt.Errorf("%w; filters support only about three levels of nested parentheses", err)
 	}
 	f := &filter{length: len(expression)}
 	f.holds, err = f.compile(parsed, element)
@@ -113,7 +113,8 @@ func (f *filter) compile(e any, t reflect.Type) (predicate, error) {
 		}
 		return holds, nil
 	default:
-		return nil, errors.New(`there is no "any" or "all" here; a selector such as Checks.Status matches any element`)
+		return nil, errors.New(`"any" and "all" are not supported; ` +
+			"use a selector such as Checks.Status, which matches any element")
 	}
 }
 
@@ -181,7 +182,7 @@ func (f *filter) follow(e *grammar.MatchExpression, path []string, t reflect.Typ
 			return func(v reflect.Value) bool { return inner(v.FieldByIndex(field.Index)) }, err
 		}
 	}
-	return nil, fmt.Errorf("there is no field %q", path[0])
+	return nil, fmt.Errorf("unknown field %q", path[0])
 }
 
 func anyElement(list reflect.Value, holds predicate) bool {
@@ -220,7 +221,7 @@ func (f *filter) compare(e *grammar.MatchExpression, t reflect.Type) (predicate,
 			return f.matching(e.Value.Raw)
 		}
 	}
-	return nil, fmt.Errorf("%q does not work on this field", strings.ToLower(e.Operator.String()))
+	return nil, fmt.Errorf("operator %q is not supported for this field", strings.ToLower(e.Operator.String()))
 }
 
 func equalTo(literal string, t reflect.Type) (predicate, error) {
@@ -237,12 +238,12 @@ func equalTo(literal string, t reflect.Type) (predicate, error) {
 		want, err := strconv.ParseInt(literal, 0, 64)
 		return func(v reflect.Value) bool { return v.Int() == want }, err
 	default:
-		return nil, errors.New("this field can't be compared with a value")
+		return nil, errors.New("this field cannot be compared with a value")
 	}
 }
 
 func (f *filter) matching(pattern string) (predicate, error) {
-	tooLarge := errors.New("the regular expressions are too long")
+	tooLarge := errors.New("regular expressions in the filter are too long")
 	if len(pattern) > maxPatternBytes {
 		return nil, tooLarge
 	}

@@ -41,11 +41,11 @@ func TestServiceNameMatchesInAnyCase(t *testing.T) {
 		} {
 			a.want(200, `"orderapi"`, "GET", path, "")
 		}
-		a.want(400, "use this spelling", "GET", "services?filter=service==OrderApi", "")
-		a.want(400, "different targets", "POST", "batch",
+		a.want(400, "is stored as", "GET", "services?filter=service==OrderApi", "")
+		a.want(400, "duplicate target", "POST", "batch",
 			`{"operations": [{"deregister": {"service": "orderApi", "id": "1"}}, {"health": {"service": "Orderapi", `+
 				`"id": "1", "status": "healthy"}}]}`)
-		a.want(400, "must consist of", "PUT", "agent/service/register", `{"Name": "order\u212a"}`)
+		a.want(400, "invalid character", "PUT", "agent/service/register", `{"Name": "order\u212a"}`)
 
 		all := a.withToken(writes("*")).forBothAPIs()
 		all.want(400, "reserved", "PUT", "agent/service/register", `{"Name": "_HOSTS", "ID": "host"}`)

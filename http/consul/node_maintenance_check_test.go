@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registry"
 )
@@ -124,7 +125,7 @@ func TestRefusalAfterTheMaintenanceHasStartedDoesNotPromiseThatNothingChanged(t 
 		for _, m := range c.members {
 			m.Machine.SetCapacity(1)
 		}
-		a.want(503, "unknown whether the write was applied", "PUT", "catalog/register",
+		a.want(503, fault.ErrOutcomeUnknown.Error(), "PUT", "catalog/register",
 			`{"Node": "x1", "Address": "10.1.0.1", "Service": {"Service": "db"},
 			"Check": {"CheckID": "_node_maintenance"}}`)
 		a.wantValues("maintenance", "hosts.host", "x1")

@@ -51,7 +51,7 @@ func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 				needs = "write on service _hosts"
 			}
 			other.want(403, needs, "PUT", call[0], call[1])
-			host.want(403, "needs a token", "PUT", call[0], call[1])
+			host.want(403, "requires a token", "PUT", call[0], call[1])
 		}
 		other.forBothAPIs().want(403, "write on service _hosts",
 			"PUT", "services/_hosts/instances/host:10.0.0.1/health", `{"check": "disk", "status": "healthy"}`)
@@ -60,7 +60,7 @@ func TestWriteNeedsThePermissionForEveryServiceThatItChanges(t *testing.T) {
 		other.want(403, "_hosts", "PUT", "catalog/register",
 			`{"Node": "x2", "Address": "10.1.0.2", "Check": {"Name": "down"}}`)
 		c.from("10.0.0.2").with("X-Consul-Token", string(auth.NewSecret())).
-			want(403, "token is wrong", "GET", "agent/self", "")
+			want(403, "token is invalid", "GET", "agent/self", "")
 		unchanged()
 		c.from("10.0.0.2").withToken(auth.Permissions{Read: auth.Patterns{"*"}}).
 			want(403, "", "PUT", "agent/maintenance?enable=true", "")

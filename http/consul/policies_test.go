@@ -33,7 +33,7 @@ func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
 		c.register(`{"Name": "web", "ID": "new", "Meta": {"version": "2"}}`)
 		id := indexOf(c.send("GET", passing, ""))
 		c.wantValues(passing, "Service.ID", "old")
-		c.want(200, "first step of its rollout", "GET", "health/service/web", "")
+		c.want(200, "first step of a rollout", "GET", "health/service/web", "")
 		c.want(200, "passing", "GET", "agent/health/service/id/new", "") // Otherwise a scheduler would replace it.
 
 		service, all := c.block(passing), c.block("health/state/any?stale")
@@ -44,7 +44,7 @@ func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
 
 		service = c.block("health/service/web?stale")
 		c.want(200, "", "POST", "rollouts/web/abort", `{"version": "2"}`)
-		service.wantWoken("its version was rolled back")
+		service.wantWoken("version was rolled back")
 		c.wantValues(passing, "Service.ID", "old")
 
 		c.put("agent/service/deregister/old", "")

@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/go-json-experiment/json"
@@ -70,11 +71,12 @@ func badRequest(format string, args ...any) error {
 // give up after 400. They take 401 to mean that the cluster does not use tokens, so a missing or
 // wrong token gets 403.
 func ResponseFor(p *api.Problem) Response {
+	cause := strings.TrimPrefix(p.Detail, strings.ToLower(p.Title)+": ")
 	switch p.Code {
 	case api.CodeUnauthorized, api.CodeForbidden:
-		return textResponse(http.StatusForbidden, "Permission denied: "+p.Detail)
+		return textResponse(http.StatusForbidden, "Permission denied: "+cause)
 	case api.CodeNoLeader:
-		return textResponse(http.StatusInternalServerError, "No cluster leader: "+p.Detail)
+		return textResponse(http.StatusInternalServerError, "No cluster leader: "+cause)
 	case api.CodeInvalidRequest, api.CodeTooLarge, api.CodeRateLimited, api.CodeOverloaded, api.CodeNotReady:
 		return textResponse(p.Status, p.Detail)
 	default:

@@ -142,7 +142,7 @@ func (rt Route) matches(path string) bool {
 
 func unknownEndpoint(*call) (Response, error) {
 	return Response{}, refuse(http.StatusNotFound,
-		"Invalid URL path: Muster has no such endpoint of Consul's API; see docs/reference/consul.md")
+		"Invalid URL path: Muster does not implement this Consul API endpoint; see docs/reference/consul.md")
 }
 
 // Token returns the token in the header X-Consul-Token or in the parameter token, or "".
@@ -198,7 +198,7 @@ func (c *call) checkDatacenter(datacenter string) error {
 	ours := c.node.Datacenter()
 	if datacenter != "" && !strings.EqualFold(datacenter, ours) {
 		return refuse(http.StatusInternalServerError,
-			"No path to datacenter: this cluster is in %q, and knows no other", ours)
+			"No path to datacenter: this cluster only serves datacenter %q", ours)
 	}
 	return nil
 }
@@ -207,7 +207,7 @@ func (c *call) checkDatacenter(datacenter string) error {
 func checkNamespace(names ...string) error {
 	for _, name := range names {
 		if name != "" && name != "default" {
-			return badRequest("Muster has no namespaces, partitions or peers, so there is no %.100q", name)
+			return badRequest("Cannot use %.100q: Muster does not support namespaces, partitions or peers", name)
 		}
 	}
 	return nil

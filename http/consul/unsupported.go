@@ -5,10 +5,10 @@ import "net/http"
 // These texts explain why an endpoint is missing. A write to a missing feature must never look as
 // if it had worked, because two applications could then both believe that they hold the same lock.
 const (
-	noKeys     = "Muster is a service registry and has no key-value store"
-	noSessions = "Muster is a service registry and has no sessions or locks"
-	noConnect  = "Muster does not have Consul's service mesh, Connect"
-	noAgents   = "Muster has no agents to manage; use the command muster"
+	noKeys     = "Muster is a service registry and does not provide a key-value store"
+	noSessions = "Muster is a service registry and does not support sessions or locks"
+	noConnect  = "Muster does not support Consul Connect"
+	noAgents   = "Muster has no agents to manage; use the muster CLI instead"
 )
 
 // maxLoggedKeyBytes limits how much of a key is logged, because the client chooses its length.
@@ -27,14 +27,14 @@ func missingRoutes() []Route {
 	}
 
 	add(alwaysEmpty(noSessions), "session/list", "session/info/", "session/node/")
-	add(alwaysEmpty("Muster has no prepared queries"), "query")
-	add(alwaysEmpty("Muster has no user events"), "event/list")
-	add(alwaysEmpty("Muster has no network coordinates"), "coordinate/nodes")
+	add(alwaysEmpty("Muster does not support prepared queries"), "query")
+	add(alwaysEmpty("Muster does not support user events"), "event/list")
+	add(alwaysEmpty("Muster does not support network coordinates"), "coordinate/nodes")
 	add(missing(noSessions), "session/")
-	add(missing(noKeys+" and no transactions"), "txn")
-	add(missing("Muster has no prepared queries"), "query/")
-	add(missing("Muster has no user events"), "event/")
-	add(missing("Muster has no network coordinates"), "coordinate/")
+	add(missing(noKeys+" or transactions"), "txn")
+	add(missing("Muster does not support prepared queries"), "query/")
+	add(missing("Muster does not support user events"), "event/")
+	add(missing("Muster does not support network coordinates"), "coordinate/")
 	add(missing(noConnect),
 		"connect/", "agent/connect/", "catalog/connect/", "health/connect/", "health/ingress/",
 		"catalog/gateway-services/", "config/", "discovery-chain/", "peering/", "peerings")
@@ -46,7 +46,7 @@ func missingRoutes() []Route {
 
 func aclDisabled(*call) (Response, error) {
 	return Response{}, refuse(http.StatusUnauthorized,
-		"ACL support disabled: use 'muster token' to manage the tokens of Muster")
+		"ACL support disabled: use 'muster token' to manage Muster tokens")
 }
 
 func missing(what string) func(*call) (Response, error) {
@@ -77,7 +77,7 @@ func readKeys(c *call) (Response, error) {
 	// A query with the index 1 follows an earlier read, which was logged already.
 	if c.params.Get("index") != "1" {
 		key := c.argument[:min(len(c.argument), maxLoggedKeyBytes)]
-		c.keyLog.Warn("a client has read a key of Consul's key-value store, which is always empty in Muster",
+		c.keyLog.Warn("client read from the Consul KV store, which is always empty in Muster",
 			"key", key, "from", c.caller.Address)
 	}
 	return Response{Status: http.StatusNotFound}, c.readNothing()

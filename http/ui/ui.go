@@ -1,6 +1,6 @@
-// Package ui contains the dashboard: HTML, CSS and JavaScript modules without a build step. The
-// page gets all its data from the public HTTP API of the node that served it.
-// docs/reference/dashboard.md describes the views.
+// Package ui contains the dashboard, which consists of HTML, CSS and JavaScript modules and
+// requires no build step. The dashboard fetches all of its data from the public HTTP API of the
+// node that served it. See docs/reference/dashboard.md for a description of the views.
 //
 // This package is part of the Muster server. It is not a stable API.
 package ui

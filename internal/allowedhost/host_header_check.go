@@ -1,6 +1,7 @@
-// Package allowedhost protects listeners without authentication from DNS rebinding: a web page lets
-// its own name resolve to 127.0.0.1, and the browser then lets the page use the listener. Such a
-// request still has the name of the page in Host. See decision 24.
+// Package allowedhost protects unauthenticated listeners from DNS rebinding. In this attack, a web
+// page makes its own domain resolve to 127.0.0.1, so that the browser allows it to access the
+// listener. Such requests can be recognized because their Host header still contains the page's
+// domain. See decision 24.
 package allowedhost
 
 import (
@@ -30,8 +31,8 @@ func Check(r *http.Request, allowed []string) error {
 	if !isDomainName || slices.Contains(allowed, name) {
 		return nil
 	}
-	return fmt.Errorf("the header Host has the unknown name %.260q, so a web page may have sent the request; "+
-		"use an IP address or localhost, or allow the name with --allowed-host", name)
+	return fmt.Errorf("unrecognized name %.260q in the Host header (possible DNS rebinding by a web page); "+
+		"use an IP address or localhost, or add the name to the allowed-host setting", name)
 }
 
 // Handler responds with the status 403 to requests that fail [Check], and passes all other requests

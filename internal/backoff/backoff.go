@@ -1,4 +1,4 @@
-// Package backoff provides the delays between retries.
+// Package backoff computes the delays between retries.
 package backoff
 
 import (

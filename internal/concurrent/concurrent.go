@@ -1,4 +1,4 @@
-// Package concurrent has small helpers to start, stop and coordinate goroutines.
+// Package concurrent provides small helpers for starting, stopping and coordinating goroutines.
 package concurrent
 
 import (

@@ -1,6 +1,6 @@
-// Package escape escapes text that clients have sent, so that it can't control a terminal or forge
-// a line of a log. It is for whole messages, parts of which may come from a library. Quote a single
-// value with %q instead.
+// Package escape sanitizes client-supplied text so that it cannot inject terminal control sequences
+// or forge log lines. It is intended for whole messages, parts of which may come from a library. To
+// quote a single value, use %q instead.
 package escape
 
 import (

@@ -1,5 +1,5 @@
-// Package ipaddr tells where a connection to an IP address arrives. It is for code that connects to
-// addresses which somebody else has chosen.
+// Package ipaddr classifies IP addresses by where a connection to them would end up. It is intended
+// for code that dials untrusted addresses.
 package ipaddr
 
 import (

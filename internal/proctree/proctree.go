@@ -1,5 +1,5 @@
-// Package proctree finds the descendants of a process. It reads /proc, so it finds nothing on other
-// systems than Linux.
+// Package proctree finds the descendants of a process. It relies on /proc and returns no results on
+// systems other than Linux.
 package proctree
 
 import "github.com/prometheus/procfs"

@@ -1,4 +1,4 @@
-// Package ratelog limits the rate of log lines that unauthenticated clients can cause.
+// Package ratelog rate-limits log messages that unauthenticated clients can trigger.
 package ratelog
 
 import (

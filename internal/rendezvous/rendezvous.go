@@ -1,5 +1,5 @@
-// Package rendezvous implements rendezvous hashing: a key belongs to the node with the highest
-// score for it. If a node is added or removed, only its own keys move.
+// Package rendezvous implements rendezvous hashing, which assigns each key to the node with the
+// highest score for that key. When a node is added or removed, only that node's keys move.
 package rendezvous
 
 import "github.com/cespare/xxhash/v2"

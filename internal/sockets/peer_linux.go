@@ -38,7 +38,7 @@ type (
 // anyValue is INET_DIAG_NOCOOKIE, and also the set of all states.
 const anyValue = ^uint32(0)
 
-var errPeerGone = errors.New("the caller's user is unknown, probably because it has closed the connection already")
+var errPeerGone = errors.New("cannot determine the caller's user ID; the caller probably already closed the connection")
 
 // PeerUser returns the ID of the user who has opened the other end of a TCP connection. That end must be
 // in the same network namespace. If it is closed, there is usually an error, because the kernel soon forgets

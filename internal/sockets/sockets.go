@@ -1,6 +1,6 @@
-// Package sockets lists the listening sockets of this machine and the processes that hold them, and tells
-// which user has opened a local connection. It reads /proc and netlink, so it finds nothing on other systems
-// than Linux. Only root sees what the processes of other users hold.
+// Package sockets lists the local machine's listening sockets and the processes that own them, and
+// identifies the user who opened a local connection. It relies on /proc and netlink and returns no
+// results on systems other than Linux. Only root can see the sockets of other users' processes.
 package sockets
 
 import (

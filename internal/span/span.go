@@ -1,5 +1,5 @@
-// Package span has what the SDK and the nodes need for their spans. It uses only the API of
-// OpenTelemetry, and no exporter. docs/guides/traces.md shows a trace.
+// Package span provides tracing helpers shared by the SDK and the server. It depends only on the
+// OpenTelemetry API, not on any exporter. See docs/guides/traces.md for an example trace.
 package span
 
 import (

@@ -1,6 +1,6 @@
-// Package testutil has helpers for tests: random numbers that can be repeated, waiting for a condition,
-// corrupted files, and watchers.
+// Package testutil provides test helpers for generating reproducible random numbers, waiting for
+// conditions, corrupting files and working with watchers.
 //
-// It imports no other package of this module, so the tests of every package can use it.
-// Clusters for tests are in package testcluster.
+// It imports no other package in this module, so any package's tests can use it. For test clusters,
+// see package testcluster.
 package testutil

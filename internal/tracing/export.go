@@ -1,6 +1,6 @@
-// Package tracing exports the spans of a process by OTLP, as the standard variables of
-// OpenTelemetry say, and adds trace IDs to its log. It links the exporters, so only commands import
-// it.
+// Package tracing exports a process's spans over OTLP, as configured by the standard OpenTelemetry
+// environment variables, and adds trace IDs to log records. Because it links in the exporters, only
+// commands should import it.
 package tracing
 
 import (
@@ -63,7 +63,7 @@ func Open(ctx context.Context) (*Exporter, error) {
 	source, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithFromEnv())
 	if err != nil {
 		_ = exporter.Shutdown(ctx)
-		return nil, fmt.Errorf("OTEL_RESOURCE_ATTRIBUTES: use key=value,key=value: %w", err)
+		return nil, fmt.Errorf("invalid OTEL_RESOURCE_ATTRIBUTES (expected key=value,key=value): %w", err)
 	}
 	// If its queue is full, the batcher drops spans. So a collector that is down delays no request.
 	return &Exporter{attributes: source.Attributes(), batcher: sdktrace.NewBatchSpanProcessor(exporter)}, nil
@@ -91,7 +91,7 @@ func (e *Exporter) Close(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTime)
 	defer cancel()
 	if err := e.batcher.Shutdown(ctx); err != nil {
-		otel.Handle(fmt.Errorf("the collector has not received the last spans within %s: %w", flushTime, err))
+		otel.Handle(fmt.Errorf("failed to flush remaining spans to the collector within %s: %w", flushTime, err))
 	}
 }
 
@@ -116,7 +116,7 @@ func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	}
 
 	if name != "" && name != "otlp" {
-		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER: %q is not supported: use otlp or none", name)
+		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER: %q is not supported; use otlp or none", name)
 	}
 	if err := checkEndpoint(); err != nil {
 		return nil, err
@@ -132,7 +132,7 @@ func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	case "grpc":
 		return otlptracegrpc.New(ctx)
 	default:
-		return nil, fmt.Errorf("%s: %q is not supported: use http/protobuf or grpc", variable, protocol)
+		return nil, fmt.Errorf("%s: %q is not supported; use http/protobuf or grpc", variable, protocol)
 	}
 }
 
@@ -152,7 +152,7 @@ func checkEndpoint() error {
 	if endpoint == "" || isCollectorURL(endpoint) {
 		return nil
 	}
-	return fmt.Errorf("%s must be a URL with http:// or https://, such as http://localhost:4318", variable)
+	return fmt.Errorf("%s must be an http:// or https:// URL, such as http://localhost:4318", variable)
 }
 
 func isCollectorURL(endpoint string) bool {
@@ -176,8 +176,8 @@ func checkSampler() error {
 	name := strings.ToLower(strings.TrimSpace(os.Getenv("OTEL_TRACES_SAMPLER")))
 	base := strings.TrimPrefix(name, "parentbased_")
 	if name != "" && !slices.Contains([]string{"always_on", "always_off", "traceidratio"}, base) {
-		return fmt.Errorf("OTEL_TRACES_SAMPLER: %q is not supported: use always_on, always_off or traceidratio, "+
-			"with or without the prefix parentbased_", name)
+		return fmt.Errorf("OTEL_TRACES_SAMPLER: %q is not supported; "+
+			"use always_on, always_off or traceidratio, optionally prefixed with parentbased_", name)
 	}
 
 	arg := strings.TrimSpace(os.Getenv("OTEL_TRACES_SAMPLER_ARG"))
@@ -185,7 +185,7 @@ func checkSampler() error {
 		ratio, err := strconv.ParseFloat(arg, 64)
 		outOfRange := ratio < 0 || ratio > 1
 		if err != nil || outOfRange {
-			return fmt.Errorf("OTEL_TRACES_SAMPLER_ARG: %q is not a number from 0 to 1, such as 0.01", arg)
+			return fmt.Errorf("invalid OTEL_TRACES_SAMPLER_ARG %q: must be a number between 0 and 1, such as 0.01", arg)
 		}
 	}
 	return nil

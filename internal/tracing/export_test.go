@@ -29,7 +29,7 @@ func TestSettings(t *testing.T) {
 		{variables: "EXPORTER_OTLP_TRACES_ENDPOINT=https://127.0.0.1:1/x EXPORTER_OTLP_PROTOCOL=grpc", on: true},
 		{variables: endpoint + "TRACES_SAMPLER=parentbased_traceidratio TRACES_SAMPLER_ARG=0.5", on: true},
 		{variables: "TRACES_EXPORTER=zipkin", err: "OTEL_TRACES_EXPORTER"},
-		{variables: "EXPORTER_OTLP_ENDPOINT=localhost:4318", err: "OTEL_EXPORTER_OTLP_ENDPOINT must be a URL"},
+		{variables: "EXPORTER_OTLP_ENDPOINT=localhost:4318", err: "OTEL_EXPORTER_OTLP_ENDPOINT must be an http://"},
 		{variables: endpoint + "EXPORTER_OTLP_TRACES_PROTOCOL=http/json", err: "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"},
 		{variables: endpoint + "TRACES_SAMPLER=ratio", err: "OTEL_TRACES_SAMPLER:"},
 		{variables: endpoint + "TRACES_SAMPLER=traceidratio TRACES_SAMPLER_ARG=5", err: "OTEL_TRACES_SAMPLER_ARG"},

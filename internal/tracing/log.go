@@ -40,7 +40,7 @@ func (h traceIDHandler) WithGroup(name string) slog.Handler {
 func LogErrors(log *slog.Logger) {
 	log = ratelog.New(log)
 	otel.SetErrorHandler(otel.ErrorHandlerFunc(func(err error) {
-		log.Error("tracing has failed", "error", err)
+		log.Error("tracing error", "error", err)
 	}))
 
 	// OpenTelemetry reports bad settings as errors to its own logger. All its other lines have a

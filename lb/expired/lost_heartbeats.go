@@ -1,10 +1,9 @@
-// Package expired decides which instances a caller keeps calling although their leases have
-// expired.
+// Package expired decides which instances a caller keeps in rotation after their leases expire.
 //
-// If most leases of a service expire together, the instances probably work, and their heartbeats do
-// not arrive. The registry may be overloaded, or their token may have expired. If the registry were
-// down, callers would continue with their caches. A registry that half works must not be worse than
-// that.
+// When most of a service's leases expire at once, the instances are probably still healthy and only
+// their heartbeats are being lost, for example because the registry is overloaded or their token
+// has expired. If the registry were completely down, callers would keep using their caches. A
+// partially working registry must not cause a worse outcome than that.
 package expired
 
 import (
@@ -104,11 +103,11 @@ func (k *Keeper) log(kept, healthy int) {
 	switch {
 	case k.Logger == nil || k.keeping == wasKeeping:
 	case k.keeping:
-		k.Logger.Warn("most leases of a service have expired; its instances still get calls, "+
-			"because their heartbeats may be lost",
+		k.Logger.Warn("most leases expired, keeping expired instances in rotation",
+			"hint", "the instances may be healthy but their heartbeats are not reaching the registry",
 			"service", k.Service, "kept", kept, "healthy", healthy)
 	default:
-		k.Logger.Info("only the healthy instances of a service get calls again",
+		k.Logger.Info("resumed routing to healthy instances only",
 			"service", k.Service, "healthy", healthy)
 	}
 }

@@ -1,3 +1,4 @@
-// Package traffic counts the calls that a client makes to services, and their tries. The client
-// takes reports from its [Counter] and sends them to any node, where package node/calls keeps them.
+// Package traffic counts the calls and tries that a client makes to each service. The client
+// collects reports from its [Counter] and sends them to any node, where the node/calls package
+// stores them.
 package traffic

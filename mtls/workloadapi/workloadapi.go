@@ -1,8 +1,8 @@
-// Package workloadapi serves the certificate of a service on a Unix socket, with the calls
-// FetchX509SVID and FetchX509Bundles of SPIFFE's Workload API. Every process that can open the
-// socket gets the key.
+// Package workloadapi serves a service's certificate on a Unix socket, implementing the
+// FetchX509SVID and FetchX509Bundles methods of the SPIFFE Workload API. Any process that can open
+// the socket can obtain the private key.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the muster command. It is not a stable API.
 package workloadapi
 
 import (
@@ -104,7 +104,7 @@ func (s *server) follow(ctx context.Context, send func(*auth.ServiceCertificate)
 	// The standard requires this header. An attacker who tricks another process into sending a
 	// request usually can't set it.
 	if !slices.Equal(metadata.ValueFromIncomingContext(ctx, "workload.spiffe.io"), []string{"true"}) {
-		return status.Error(codes.InvalidArgument, "the request needs the header workload.spiffe.io: true")
+		return status.Error(codes.InvalidArgument, "missing required header workload.spiffe.io: true")
 	}
 	if err := s.id.Await(ctx); err != nil {
 		return status.Error(codes.Unavailable, err.Error())

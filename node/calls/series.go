@@ -52,7 +52,7 @@ func (s *store) seriesOf(services string) (all []pairSeries, err error) {
 		slots += len(stored.slots)
 		if slots > maxSeriesSlots {
 			// A series with only some of the callers would have wrong figures.
-			return nil, errors.New("the services have too many callers for a series")
+			return nil, errors.New("cannot build time series: the requested services have too many callers")
 		}
 
 		longestDelay := min(stored.period, callreport.ReportInterval) + reportDelay

@@ -117,8 +117,8 @@ func TestAvoidedInstanceStaysFailing(t *testing.T) {
 
 func TestProblemNamesAnInstanceOnlyIfAnotherWorks(t *testing.T) {
 	for statusOfP3, want := range map[int]string{
-		200: "94.1% of the calls fail, and p2 fails most (status 500)",
-		500: "99% of the calls fail (status 500)",
+		200: "94.1% of calls are failing, most often on p2 (status 500)",
+		500: "99% of calls are failing (status 500)",
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &caller{t: t, monitor: NewMonitor(singleNode{})}

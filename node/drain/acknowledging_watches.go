@@ -147,15 +147,15 @@ func validateName(name string) error {
 	var reason string
 	switch {
 	case name == "":
-		reason = "is empty"
+		reason = "must not be empty"
 	case len(name) > registry.MaxNameBytes:
-		reason = fmt.Sprintf("is longer than %d bytes", registry.MaxNameBytes)
+		reason = fmt.Sprintf("must be at most %d bytes long", registry.MaxNameBytes)
 	case !utf8.ValidString(name):
-		reason = "is not valid UTF-8"
+		reason = "must be valid UTF-8"
 	case strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }):
-		reason = "has a character that can't be printed"
+		reason = "must not contain unprintable characters"
 	case strings.HasPrefix(name, NodePrefix):
-		reason = `must not start with "` + NodePrefix + `", which stands for nodes`
+		reason = `must not start with "` + NodePrefix + `", which is reserved for nodes`
 	default:
 		return nil
 	}
@@ -170,10 +170,10 @@ func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 	defer ws.mu.Unlock()
 	w, err := ws.find(owner, id)
 	if err != nil {
-		return fmt.Errorf("%w; resume the watch on any node, and acknowledge with its new id", err)
+		return fmt.Errorf("%w; resume the watch on any node and acknowledge using the new watch ID", err)
 	}
 	if index > w.sent {
-		return fmt.Errorf("%w: the watch was sent everything up to index %d, but not %d",
+		return fmt.Errorf("%w: watch has only been sent events up to index %d, so index %d cannot be acknowledged",
 			fault.ErrConflict, w.sent, index)
 	}
 	if index > w.acknowledged {
@@ -203,10 +203,10 @@ func (ws *Watchers) Remove(owner, id string) error {
 func (ws *Watchers) find(owner, id string) (*Watch, error) {
 	w := ws.watches[id]
 	if w == nil {
-		return nil, fmt.Errorf("%w: it has ended, or the id is wrong", api.ErrWatchNotFound)
+		return nil, fmt.Errorf("%w: the watch has ended or the ID is incorrect", api.ErrWatchNotFound)
 	}
 	if w.owner != owner {
-		return nil, fmt.Errorf("%w: the watch belongs to another client; only its owner may acknowledge or end it",
+		return nil, fmt.Errorf("%w: the watch belongs to another client; only its owner can acknowledge or close it",
 			api.ErrForbidden)
 	}
 	return w, nil

@@ -1,10 +1,9 @@
-// Package drain tells when the clients of a cluster have stopped using an instance that was
-// deregistered.
+// Package drain determines when clients have stopped using a deregistered instance.
 //
-// A client that wants to be waited for opens an acknowledging watch and reports on request which
-// index it has applied. Every node keeps the [Watchers] that are connected to it. The node that got
-// the deregistration asks all nodes for their progress, until every client has acknowledged the
-// index of the deregistration or the time is over.
+// A client takes part in drains by opening an acknowledging watch and reporting, when asked, the
+// last index it has applied. Each node tracks the [Watchers] connected to it. The node that
+// received the deregistration polls all nodes until every client has acknowledged the
+// deregistration's index or the drain times out.
 //
 // This package is part of the Muster server. It is not a stable API.
 package drain
@@ -161,7 +160,7 @@ func (d *Drainer) progress(ctx context.Context, r progressRequest) (watchProgres
 	ctx, cancel := context.WithTimeout(ctx, r.Wait)
 	defer cancel()
 	if err := d.waitForIndex(ctx, r.Index); err != nil {
-		return watchProgress{}, fmt.Errorf("index %d is not applied yet: %w", r.Index, err)
+		return watchProgress{}, fmt.Errorf("index %d has not been applied yet: %w", r.Index, err)
 	}
 	p := d.watchers.progress(ctx, r.Services, r.Index, r.Names)
 	if d.cluster.FormedCluster() {

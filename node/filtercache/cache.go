@@ -1,5 +1,5 @@
-// Package filtercache keeps the compiled filters of recent requests. To compile a filter costs
-// several times as much as the rest of a discovery.
+// Package filtercache caches the compiled filters of recent requests. Compiling a filter is several
+// times as expensive as the rest of a discovery request.
 //
 // This package is part of the Muster server. It is not a stable API.
 package filtercache

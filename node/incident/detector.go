@@ -137,6 +137,6 @@ func (d *detector) record(ctx context.Context, p periods) {
 	ctx, cancel := context.WithTimeout(ctx, readInterval)
 	defer cancel()
 	if _, err := d.Propose(ctx, fsm.RecordIncidents{Incidents: records}); err != nil {
-		d.Logger.Info("incidents were not recorded; the next reading tries again", "error", err)
+		d.Logger.Info("failed to record incidents, will retry", "error", err)
 	}
 }

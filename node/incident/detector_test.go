@@ -15,7 +15,7 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-const began = "24% of the calls began to fail"
+const began = "24% of calls started failing"
 
 func TestIncidentBeginsAfter30SecondsAndEndsAfterAMinute(t *testing.T) {
 	withCluster(t, func(c *cluster) {
@@ -28,7 +28,7 @@ func TestIncidentBeginsAfter30SecondsAndEndsAfterAMinute(t *testing.T) {
 		c.work(55 * time.Second)
 		c.want(began)
 		c.work(interval)
-		c.want(began, "24% of the calls failed for 3 minutes (864 failures)")
+		c.want(began, "24% of calls failed for 3 minutes (864 failures)")
 	})
 }
 
@@ -69,7 +69,7 @@ func TestLowShareIsCountedFromItsFirstFailure(t *testing.T) {
 		c.work(time.Minute)
 		c.repeat(95*time.Second, reportOf(service, 100, 2))
 		c.work(time.Minute)
-		c.want("2% of the calls began to fail", "2% of the calls failed for 90 seconds (38 failures)")
+		c.want("2% of calls started failing", "2% of calls failed for 90 seconds (38 failures)")
 	})
 }
 
@@ -79,7 +79,7 @@ func TestTotalOutageBetweenTwoReportsHasFailedAllCalls(t *testing.T) {
 		c.repeat(40*time.Second, reportOf(service, 100, 100))
 		c.repeat(interval, reportOf(service, 100, 20))
 		c.work(time.Minute)
-		c.want("100% of the calls began to fail", "100% of the calls failed for 45 seconds (850 failures)")
+		c.want("100% of calls started failing", "100% of calls failed for 45 seconds (850 failures)")
 	})
 }
 
@@ -89,10 +89,10 @@ func TestSilenceIsNoRecovery(t *testing.T) {
 			c.repeat(interval, reportOf(service, 1, 1))
 			time.Sleep(2*time.Minute - interval)
 		}
-		c.want("100% of the calls began to fail")
+		c.want("100% of calls started failing")
 		time.Sleep(5 * time.Minute)
-		c.want("100% of the calls began to fail",
-			"100% of the calls failed for 18 minutes (10 failures); then no more calls were reported")
+		c.want("100% of calls started failing",
+			"100% of calls failed for 18 minutes (10 failures); no calls were reported after that")
 	})
 }
 
@@ -105,7 +105,7 @@ func TestRareReportsOfALargeRegistryMakeOneIncident(t *testing.T) {
 			c.repeat(interval, reportOf(service, 1200, 1200))
 			c.work(time.Minute)
 		}
-		c.want("67% of the calls began to fail")
+		c.want("67% of calls started failing")
 	})
 }
 
@@ -160,7 +160,7 @@ func TestRestartedLeaderContinuesAndSaysAtLeast(t *testing.T) {
 		time.Sleep(time.Second)
 		c.fail(time.Minute)
 		c.work(time.Minute)
-		c.want(began, "24% of the calls failed for at least 3 minutes (at least 432 failures)")
+		c.want(began, "24% of calls failed for at least 3 minutes (at least 432 failures)")
 	})
 }
 
@@ -173,7 +173,7 @@ func TestIncidentOfALeaderWithALaterClockEnds(t *testing.T) {
 		c.propose(fsm.RecordIncidents{Incidents: []history.Incident{open, open}})
 		c.fail(2 * interval)
 		c.work(time.Minute)
-		c.want(began, "24% of the calls failed for at least 30 seconds (at least 48 failures)")
+		c.want(began, "24% of calls failed for at least 30 seconds (at least 48 failures)")
 	})
 }
 
@@ -184,7 +184,7 @@ func TestOutageWithoutALeaderIsRecordedLater(t *testing.T) {
 		c.work(10 * time.Minute)
 		c.elect()
 		c.work(time.Minute)
-		c.want(began, "24% of the calls failed for 2 minutes (576 failures)")
+		c.want(began, "24% of calls failed for 2 minutes (576 failures)")
 	})
 }
 
@@ -196,7 +196,7 @@ func TestServiceWithoutInstancesHasAnIncident(t *testing.T) {
 			{Result: api.ResultNoInstance, Count: 99}, {Version: "1", Result: api.ResultRefused, Count: 1},
 		}
 		c.repeat(time.Minute, report)
-		c.want("100% of the calls began to fail, mostly because no instance was available")
+		c.want("100% of calls started failing, mostly because no instance was available")
 	})
 }
 
@@ -209,11 +209,11 @@ func TestCauses(t *testing.T) {
 		tries     []api.TryReport
 		instances []string // that share the failures
 	}{
-		"with status 5xx at p3 and p4 of version 2": {
+		"with status 5xx on p3 and p4 of version 2": {
 			[]api.TryReport{works, fails("2", api.ResultServerError, 20), fails("2", api.ResultBroken, 4)},
 			[]string{"p3", "p4"},
 		},
-		"with timeouts at p2": {[]api.TryReport{works, fails("1", api.ResultTimeout, 24)}, []string{"p2"}},
+		"with timeouts on p2": {[]api.TryReport{works, fails("1", api.ResultTimeout, 24)}, []string{"p2"}},
 		"with status 429": {
 			[]api.TryReport{works, fails("1", api.ResultOverloaded, 12), fails("2", api.ResultOverloaded, 12)},
 			[]string{"p1", "p2", "p3", "p4"},

@@ -1,15 +1,15 @@
-// Package incident finds the times in which the calls to a service fail, and records them in the
-// history.
+// Package incident detects periods during which calls to a service are failing, and records them in
+// the history.
 //
-// Every node reads the request counters of all nodes with a [calls.Reader], and only the leader
-// writes. So a new leader has the figures of an open incident, although the log has only its
-// beginning.
+// Only the leader writes records, but every node follows the cluster's request counters with a
+// [calls.Reader]. A new leader therefore already has the statistics for an ongoing incident, even
+// though the Raft log contains only the start of that incident.
 //
-//   - detector.go: the loop, and which records the leader proposes
-//   - tracker.go: when an incident of one service begins and ends
-//   - causes.go: the main cause, and the version or the instances that fail
+//   - detector.go runs the detection loop and proposes records on the leader.
+//   - tracker.go decides when an incident begins and ends for a single service.
+//   - causes.go identifies the main cause and the failing version or instances.
 //
-// Decision 42 has the reasons for the rules.
+// Design decision 42 explains the rules.
 //
 // This package is part of the Muster server. It is not a stable API.
 package incident

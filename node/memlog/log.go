@@ -1,6 +1,6 @@
-// Package memlog is a replicated log in memory, for tests. Its members are real nodes with real
-// state machines. Only Raft, the network and the disks are missing: an entry is committed
-// immediately, and a test chooses the leader. It works in testing/synctest.
+// Package memlog provides an in-memory replicated log for tests. Its members are real nodes with
+// real state machines, but there is no Raft, network or disk: entries commit immediately, and the
+// test chooses the leader. It is compatible with testing/synctest.
 //
 // This package is part of the Muster server. It is not a stable API.
 package memlog
@@ -106,7 +106,7 @@ func (l *Log) leadership() (leader *Member, term uint64) {
 	return l.leader, l.term
 }
 
-var errNoLeader = fmt.Errorf("%w is elected", fault.ErrNoLeader)
+var errNoLeader = fmt.Errorf("%w has been elected", fault.ErrNoLeader)
 
 // commit appends an entry and lets the members apply it. The caller holds the lock.
 func (l *Log) commit(command fsm.Command) (fsm.Result, error) {
@@ -303,7 +303,7 @@ func (m *Member) Call(ctx context.Context, raftID, name string, request []byte) 
 			return h.(handler)(ctx, request)
 		}
 	}
-	return nil, fmt.Errorf("%w: no node %q handles the call %q", fault.ErrNodeNotFound, raftID, name)
+	return nil, fmt.Errorf("%w: node %q has no handler for call %q", fault.ErrNodeNotFound, raftID, name)
 }
 
 // CallLeaderIdempotent implements [node.Peers].
@@ -378,7 +378,7 @@ func (m *Member) TargetIndex() uint64 { return 0 }
 // Diagnose implements [node.Admin]. There is no disk or network to measure.
 func (m *Member) Diagnose(context.Context) api.Diagnosis { return api.Diagnosis{} }
 
-var errFixedCluster = fmt.Errorf("%w: this cluster runs in the memory of a test, and requests can't change it",
+var errFixedCluster = fmt.Errorf("%w: an in-memory test cluster cannot be reconfigured through the API",
 	fault.ErrConflict)
 
 // InitCluster implements [node.Admin]. It always fails.

@@ -61,13 +61,13 @@ func (l *ConcurrencyLimit) Do(
 	}
 	if !acquire(ctx, own.Weighted, n, deadline) {
 		return l.refusal(ctx, api.ErrRateLimited, maxWait,
-			"other requests of this client; send fewer at the same time")
+			"other requests from this client; send fewer concurrent requests")
 	}
 	defer own.Release(n)
 
 	if !acquire(ctx, l.all, n, deadline) {
 		return l.refusal(ctx, fault.ErrOverloaded, maxWait,
-			"requests of other clients; retry later or ask another node")
+			"requests from other clients; retry later or try another node")
 	}
 	defer l.all.Release(n)
 	return work()
@@ -90,7 +90,7 @@ func (l *ConcurrencyLimit) refusal(ctx context.Context, kind error, waited time.
 		return context.Cause(ctx)
 	}
 	l.refusals.Add(1)
-	return fmt.Errorf("%w: limit %s: the request has waited %s behind %s", kind, l.Name, waited, behind)
+	return fmt.Errorf("%w (limit %s): request was queued for %s behind %s", kind, l.Name, waited, behind)
 }
 
 func (l *ConcurrencyLimit) join(c Client) *clientQueue {

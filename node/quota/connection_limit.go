@@ -111,15 +111,15 @@ func (l listener) Accept() (net.Conn, error) {
 	if len(excess) > 0 {
 		l.all.closed.Add(uint64(len(excess)))
 		l.all.warning.Do(func() {
-			l.all.log.Warn("the API has too many connections and closes some: "+
-				"raise the limit of open files (ulimit -n) or the memory",
-				"limit", l.all.limit, "client", excess[len(excess)-1].address.ip)
+			l.all.log.Warn("too many API connections, closing excess connections",
+				"limit", l.all.limit, "client", excess[len(excess)-1].address.ip,
+				"hint", "raise the open file limit (ulimit -n) or give the node more memory")
 		})
 	}
 
 	if l.all.Reconnecting() {
 		l.all.notice.Do(func() {
-			l.all.log.Info("many clients are connecting: as the leader, this node waits longer for first heartbeats",
+			l.all.log.Info("connection surge detected, extending the leader's wait for first heartbeats",
 				"limit", startPeriod)
 		})
 	}

@@ -1,13 +1,11 @@
-// Package quota divides the resources of a node among its clients, so that one client can't take
-// what the others need.
+// Package quota shares a node's resources among its clients so that no single client can starve the
+// others.
 //
-//   - A [Memory] is for memory that a client can reserve for a long time. It refuses a client that
-//     exceeds its quota.
-//   - A [ConcurrencyLimit] is for work that ends by itself.
-//     It queues the work that exceeds the limit.
-//   - [Connections] closes connections when there are too many.
+//   - [Memory] limits long-lived memory reservations and rejects clients that exceed their quota.
+//   - [ConcurrencyLimit] limits short-lived work and queues any work over the limit.
+//   - [Connections] closes connections when too many are open.
 //
-// Package node sets the sizes and decides what a request costs.
+// Package node configures the limits and determines the cost of each request.
 //
 // This package is part of the Muster server. It is not a stable API.
 package quota

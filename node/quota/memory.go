@@ -166,11 +166,12 @@ func (r *Reservation) mayGrowLarge(clientBytes, bytes, capacity int) bool {
 func (m *Memory) refusal(reserved, wanted, capacity int) error {
 	size := func(bytes int) string { return humanize.IBytes(uint64(bytes)) }
 	if reserved == 0 && m.all.bytes > capacity {
-		return fmt.Errorf("%w: limit %s: other clients have reserved all %s of this node; "+
-			"retry later or ask another node", fault.ErrOverloaded, m.Name, size(capacity))
+		return fmt.Errorf("%w (limit %s): other clients have reserved all %s available on this node; "+
+			"retry later or try another node", fault.ErrOverloaded, m.Name, size(capacity))
 	}
-	return fmt.Errorf("%w: limit %s: this client would reserve %s of %s on this node, "+
-		"and must leave as much for others; use less memory", api.ErrRateLimited, m.Name, size(wanted), size(capacity))
+	return fmt.Errorf("%w (limit %s): this client would reserve %s of the %s on this node, but must leave at least "+
+		"as much free for other clients; reduce its memory use",
+		api.ErrRateLimited, m.Name, size(wanted), size(capacity))
 }
 
 // Release frees the reserved memory. The reservation can then be reused.

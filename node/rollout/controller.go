@@ -145,9 +145,9 @@ func (c *Controller) commit(ctx context.Context, r *run, v verdict) {
 	_, err := c.config.Propose(ctx, fsm.DecideRollout{Service: r.service, ID: r.id, State: v.state, Reason: v.reason})
 	log := c.config.Logger.With("service", r.service, "version", r.version)
 	if err != nil {
-		log.InfoContext(ctx, "a decision about a rollout was not committed", "error", err)
+		log.InfoContext(ctx, "failed to commit rollout decision", "error", err)
 	} else if v.state != registry.RolloutRunning {
-		log.InfoContext(ctx, "a rollout has ended", "state", v.state, "reason", v.reason.Code)
+		log.InfoContext(ctx, "rollout ended", "state", v.state, "reason", v.reason.Code)
 	}
 }
 

@@ -1,18 +1,18 @@
-// Package rollout judges rollouts on the leader. It compares the canary, which is the new version, with
-// the baseline, which are the accepted versions. It ends the first step, and gives the verdict.
+// Package rollout runs canary analysis on the leader. It compares the canary (the new version) with
+// the baseline (the accepted versions), decides when to lift the initial cap on the canary's
+// traffic, and finally accepts or rejects the canary.
 //
-// Package fsm starts a rollout, and stores the decisions in a [registry.Rollout]. Nothing else is
-// written to the log, so a new leader begins the comparison again.
+// Package fsm starts each rollout and stores these decisions in a [registry.Rollout]. Nothing else
+// is written to the Raft log, so the comparison starts over after a leader change.
 //
-//   - controller.go: a goroutine for each running rollout, which takes a reading every 5 s
-//   - readings.go: what a reading takes from the request counters of package calls and from the
-//     instances
-//   - verdict.go: the rules that turn the readings into decisions
-//   - comparison.go: the tests for failures and latency
-//   - tries.go: the statistics of those tests
-//   - progress.go: how other nodes learn what the leader has seen
+//   - controller.go runs one goroutine per active rollout, which takes a reading every 5 seconds.
+//   - readings.go builds a reading from instance health and the request counters in package calls.
+//   - verdict.go turns readings into decisions.
+//   - comparison.go compares failure rates and latencies.
+//   - tries.go implements the underlying statistical tests.
+//   - progress.go lets other nodes query the leader for a rollout's progress.
 //
-// Decision 41 has the reasons for the rules, and simulation_test.go measures them.
+// Design decision 41 explains the rules, and simulation_test.go measures how well they perform.
 //
 // This package is part of the Muster server. It is not a stable API.
 package rollout

@@ -71,9 +71,9 @@ func AddProgress(ctx context.Context, callLeader rpc.Sender, r *api.Rollout) {
 	var warning string
 	switch {
 	case err != nil:
-		warning = "the leader does not respond, so the progress is unknown"
+		warning = "progress is unknown because the leader is not responding"
 	case p.BaselineFailing:
-		warning = "the baseline fails most of its calls"
+		warning = "most calls to the baseline are failing"
 	case p.Elapsed >= quietTime && p.Canary.Calls+p.Baseline.Calls == 0:
 		warning = "no traffic was reported; only requests through the SDK, the proxy or an ingress port are compared"
 	}

@@ -180,7 +180,7 @@ func TestTransitions(t *testing.T) {
 			c.register("3")
 			c.must(c.change(api.RolloutAbort, "1"))
 			c.wantError(c.change(api.RolloutAbort, "2"), fault.ErrConflict, "no other accepted version")
-			c.wantError(c.change(api.RolloutRetry, "1"), fault.ErrConflict, "supersede the rollout of payments 3")
+			c.wantError(c.change(api.RolloutRetry, "1"), fault.ErrConflict, "ongoing rollout of payments 3")
 			c.want("1:rolled_back/aborted 2:promoted/manual 3:running/50%")
 		},
 		"a rollout without any instance can be aborted": func(c *cluster) {
@@ -199,7 +199,7 @@ func TestTransitions(t *testing.T) {
 			c.want(strings.TrimSpace(first))
 			c.register("2")
 			c.want(first + "2:running/5%")
-			c.wantError(c.change(api.RolloutRetry, "1"), fault.ErrConflict, "is accepted")
+			c.wantError(c.change(api.RolloutRetry, "1"), fault.ErrConflict, "has been accepted")
 			c.wantError(c.change(api.RolloutPromote, "9"), registry.ErrRolloutNotFound, "version=9")
 		},
 		"a decision about an earlier rollout is refused": func(c *cluster) {
@@ -208,7 +208,7 @@ func TestTransitions(t *testing.T) {
 			c.must(c.change(api.RolloutAbort, "2"))
 			c.must(c.change(api.RolloutRetry, "2"))
 			_, err := c.leader.ProposeAsLeader(c.t.Context(), late)
-			c.wantError(err, registry.ErrPreconditionFailed, "has ended")
+			c.wantError(err, registry.ErrPreconditionFailed, "already ended")
 			c.want(first + "2:running/5%")
 		},
 		"other changes of the policy keep the records": func(c *cluster) {

@@ -202,7 +202,7 @@ func TestVerdicts(t *testing.T) {
 
 		"a slow fix for a failing baseline": {
 			tries: reports{tried("new", api.ResultSuccess, 20, 100), failed("old", 20), succeeded("old", 1)},
-			state: skipped, code: registry.VerdictBaselineFailing, seconds: 35, says: "the baseline fails most",
+			state: skipped, code: registry.VerdictBaselineFailing, seconds: 35, says: "most calls to the baseline",
 		},
 		"the failing baseline gets only probes": {
 			tries: reports{good}, state: skipped, code: registry.VerdictBaselineFailing, seconds: 45,

@@ -1,15 +1,15 @@
-// Package timeline puts the records of the history into words. It is the only place that does, and it
-// runs when the history is read. Nothing that it writes is stored or parsed, so the wording may
-// change in any release. The API, the dashboard, 'muster why' and 'muster doctor' all show it.
+// Package timeline renders history records as the human-readable messages shown by the API, the
+// dashboard, 'muster why' and 'muster doctor'. All of these messages are generated here, when the
+// history is read. They are never stored or parsed, so their wording may change in any release.
 //
-// The package also combines records that belong together into events. It draws no conclusions: a
-// crash, a release or a failover is only reported if a record says so.
+// The package also groups related records into events. It does not infer anything: a crash, release
+// or failover is reported only if it was explicitly recorded.
 //
-//   - transitions.go: single records as the API shows them
-//   - events.go: the list of events, its limit and its summary
-//   - actions.go: what the transition of an instance means
-//   - grouping.go, machines.go: which transitions belong together
-//   - instance_messages.go, service_messages.go, rollouts.go, incidents.go: the messages
+//   - transitions.go converts individual records to their API representation.
+//   - events.go builds, limits and summarizes the list of events.
+//   - actions.go classifies instance transitions.
+//   - grouping.go and machines.go group related transitions.
+//   - instance_messages.go, service_messages.go, rollouts.go and incidents.go format the messages.
 //
 // This package is part of the Muster server. It is not a stable API.
 package timeline

@@ -171,7 +171,7 @@ func TestTwoReleasesAreNotAddedUp(t *testing.T) {
 		00:11 release | p 3 promoted: the reason
 		00:12 change | p 3 started on 2 machines
 		00:16 change | p 1: p1 stopped
-		00:17 release | p 2 is retried, so it is no longer rejected
+		00:17 release | p 2 is no longer rejected: a retry was requested
 		00:18 release | p 2 accepted without a comparison: the reason
 		2 releases and 1 rollback`,
 		func(s *script) {
@@ -256,8 +256,8 @@ func TestCrashes(t *testing.T) {
 		10:03 crash | p 1: p2 crashed with SIGKILL, 21 times in 4 minutes
 		14:24 unhealthy | q 1: q1 stopped sending heartbeats
 		14:25 unhealthy | r 1: r1 stopped sending heartbeats, and was back after 1 second
-		24:27 crash | q 1: q1 started again without having deregistered
-		24:29 crash | p 1: p3 started again without having deregistered
+		24:27 crash | q 1: q1 restarted without a clean deregistration
+		24:29 crash | p 1: p3 restarted without a clean deregistration
 		24 crashes and 2 health failures`,
 		func(s *script) {
 			s.crash("p1")
@@ -369,7 +369,7 @@ func TestRestartsOfAnUnhealthyInstanceAreOneEvent(t *testing.T) {
 
 func TestFailedMachineIsOneEvent(t *testing.T) {
 	wantStory(t, `
-		00:00 unhealthy | 3 instances at 127.0.0.1 turned unhealthy: p, q and r (http); 1 came back
+		00:00 unhealthy | 3 instances at 127.0.0.1 became unhealthy: p, q and r (http); 1 came back
 		3 health failures`,
 		func(s *script) {
 			for _, id := range []string{"p1", "q1", "r1"} {
@@ -383,7 +383,7 @@ func TestPoliciesAndNodes(t *testing.T) {
 	wantStory(t, `
 		00:00 change | p: the timeout was set to 5s; the share of version 2 was set to 0%
 		00:01 change | p: the timeout changed from 5s to 1s; the share of version 2 was removed
-		00:02 change | p: the access rules were enforced; the timeout was removed; shop was added to the allowed callers
+		00:02 change | p: access enforcement was enabled; the timeout was removed; shop was added to the allowed callers
 		00:03 cluster | Muster 0.1 started on n1 after a crash`,
 		func(s *script) {
 			s.setPolicy(registry.Policy{Split: registry.Split{"2": 0}, Timeout: registry.Duration(5 * time.Second)})
@@ -420,8 +420,8 @@ func TestClientName(t *testing.T) {
 
 func TestSlowFlappingIsOneIncident(t *testing.T) {
 	wantStory(t, `
-		00:00 incident | p: 24% of the calls failed in 3 periods within 5 minutes (360 failures), at first mostly at p1
-		16:06 incident | p: 24% of the calls began to fail, mostly at p1; the incident is still open
+		00:00 incident | p: 24% of calls failed in 3 bursts over 5 minutes (360 failures), initially mostly on p1
+		16:06 incident | p: 24% of calls started failing, mostly on p1 (ongoing)
 		2 incidents`,
 		func(s *script) {
 			for range 3 {

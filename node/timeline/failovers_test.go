@@ -24,10 +24,10 @@ func (s *script) copyFrom(site, id string) {
 func TestFailoverIsOneEventWhileItsCopiesChange(t *testing.T) {
 	wantStory(t, `
 		00:00 crash | q 1: q1 crashed with SIGKILL
-		00:01 failover | q failed over, and was served from north and west for 5 minutes
+		00:01 failover | q failed over and was served from north and west for 5 minutes
 		05:04 change | q 1: q2 started
 		05:08 change | q 1: q2 stopped
-		05:09 failover | q failed over, and is served from west
+		05:09 failover | q failed over and is served from west
 		2 failovers and 1 crash`,
 		func(s *script) {
 			s.crash("q1")

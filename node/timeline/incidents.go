@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// maxRelapse is the longest time between two incidents of a service that are told as one. A service
-// that flaps slowly is well for more than a minute in between.
+// maxRelapse is the longest time between two incidents of a service that are merged into one. A
+// slowly flapping service is healthy for more than a minute in between.
 const maxRelapse = 5 * time.Minute
 
 var resultWords = map[api.Result]string{
@@ -86,13 +86,13 @@ func isRelapse(before, after *history.Incident) bool {
 func (s *incidentSeries) message() string {
 	text := s.last().Service + ": " + describeIncidents(s.incidents...)
 	if s.last().IsOpen() {
-		text += "; the incident is still open"
+		text += " (ongoing)"
 	}
 	return text
 }
 
-// describeIncidents returns, for example, "24% of the calls failed for 3 minutes (583 failures), at first
-// mostly with status 5xx at version 2.4". The incidents after the first are its relapses.
+// describeIncidents returns, for example, "24% of calls failed for 3 minutes (583 failures), initially
+// mostly with status 5xx on version 2.4". The incidents after the first are its relapses.
 func describeIncidents(incidents ...*history.Incident) string {
 	first := incidents[0]
 	last := incidents[len(incidents)-1]
@@ -106,26 +106,26 @@ func describeIncidents(incidents ...*history.Incident) string {
 		}
 	}
 
-	text := wholePercent(failed/max(calls, 1)) + " of the calls "
+	text := wholePercent(failed/max(calls, 1)) + " of calls "
 	cause := joined(resultWords[api.Result(first.Result)], " ", placeOf(incidents))
 	if last.IsOpen() {
-		text += "began to fail"
+		text += "started failing"
 		if len(incidents) > 1 {
-			text += " on and off"
+			text += " intermittently"
 		}
 		return joined(text, ", mostly ", cause)
 	}
 
 	if len(incidents) > 1 {
-		text += fmt.Sprintf("failed in %d periods within ", len(incidents))
+		text += fmt.Sprintf("failed in %d bursts over ", len(incidents))
 	} else {
 		text += "failed for "
 	}
 	duration := durationWords(time.Duration(last.End - first.Begin))
 	text += fmt.Sprintf("%s%s (%s%s failures)", atLeast, duration, atLeast, humanize.Commaf(failed))
-	text = joined(text, ", at first mostly ", cause) // The cause may have changed later.
+	text = joined(text, ", initially mostly ", cause) // The cause may have changed later.
 	if last.CallsStopped {
-		text += "; then no more calls were reported"
+		text += "; no calls were reported after that"
 	}
 	return text
 }
@@ -141,9 +141,9 @@ func placeOf(incidents []*history.Incident) string {
 	}
 	switch {
 	case first.Version != "":
-		return "at " + joined(instances, " of ", "version "+first.Version)
+		return "on " + joined(instances, " of ", "version "+first.Version)
 	case instances != "":
-		return "at " + instances
+		return "on " + instances
 	default:
 		return ""
 	}

@@ -12,16 +12,16 @@ import (
 // verbs have one form for one instance and for several.
 var verbs = map[action]string{
 	started:            "started",
-	takenOver:          "started again without having deregistered",
+	takenOver:          "restarted without a clean deregistration",
 	stopped:            "stopped",
 	lostHeartbeats:     "stopped sending heartbeats",
-	turnedHealthy:      "turned healthy",
-	turnedUnknown:      "had no known status",
+	turnedHealthy:      "became healthy",
+	turnedUnknown:      "changed status to unknown",
 	removed:            "left the registry",
-	enteredMaintenance: "went into maintenance",
+	enteredMaintenance: "entered maintenance",
 	leftMaintenance:    "left maintenance",
 	restored:           "came from a restored backup",
-	removedByRestore:   "left the registry with the restore of a backup",
+	removedByRestore:   "left the registry when a backup was restored",
 }
 
 // transitionMessage returns, for example, "payments 2.3: p2 failed a health check (http: status 503)".
@@ -114,9 +114,9 @@ func unhealthyVerb(rule history.Rule) string {
 	case history.RuleCheckTimeout:
 		return "stopped responding"
 	case history.RuleHost:
-		return "failed a check of the host"
+		return "failed a host check"
 	default:
-		return "turned unhealthy"
+		return "became unhealthy"
 	}
 }
 
@@ -143,9 +143,9 @@ func silence(c *history.Cause) string {
 	text := fmt.Sprintf("no heartbeat for %s", c.Period)
 	switch c.Since {
 	case operation.SinceElection:
-		return text + " since the election of the leader"
+		return text + " since the leader was elected"
 	case operation.SinceNodeLost:
-		return text + " since the node that forwarded the last one became unreachable"
+		return text + " since the node that was forwarding heartbeats became unreachable"
 	default:
 		return text
 	}

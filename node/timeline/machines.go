@@ -82,7 +82,7 @@ func (f *machineFailure) event() event {
 func (f *machineFailure) message() string {
 	services := wordList(distinct(f.losses, serviceOf))
 	instances := distinct(f.losses, func(t *history.Transition) string { return t.Service + "/" + t.ID })
-	text := fmt.Sprintf("%d instances at %s turned unhealthy: %s", len(instances), f.losses[0].Address, services)
+	text := fmt.Sprintf("%d instances at %s became unhealthy: %s", len(instances), f.losses[0].Address, services)
 	if reasons := distinct(f.losses, details); len(reasons) == 1 {
 		text += inParentheses(reasons[0])
 	}

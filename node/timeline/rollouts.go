@@ -24,7 +24,7 @@ func rolloutMessage(r *history.RolloutChange) string {
 	case history.StageStarted:
 		return subject + " began its rollout"
 	case history.StageRetried:
-		return subject + " is retried, so it is no longer rejected"
+		return subject + " is no longer rejected: a retry was requested"
 	case history.StagePromoted:
 		return subject + " promoted: " + RolloutReason(r.Reason)
 	case history.StageSkipped:
@@ -40,28 +40,28 @@ func RolloutReason(r registry.RolloutReason) string {
 	canary, baseline := r.Canary, r.Baseline
 	switch r.Code {
 	case registry.VerdictPassed:
-		return fmt.Sprintf("it did no worse than the baseline, with %d of %d calls successful",
+		return fmt.Sprintf("canary performed no worse than the baseline; %d of %d calls succeeded",
 			canary.Successful, canary.Calls)
 	case registry.VerdictManual:
-		return "accepted on request"
+		return "accepted manually"
 
 	case registry.VerdictAlreadyRunning:
-		return "it was running when automatic rollouts were enabled"
+		return "it was already running when automatic rollouts were enabled"
 	case registry.VerdictNoBaseline:
 		return "no instance of an accepted version was registered"
 	case registry.VerdictBaselineUnhealthy:
 		return fmt.Sprintf("the baseline had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictBaselineFailing:
-		return fmt.Sprintf("the baseline failed most of its calls for %s, and this version did not",
+		return fmt.Sprintf("most calls to the baseline failed for %s, while most calls to the canary succeeded",
 			registry.RolloutGracePeriod)
 	case registry.VerdictNoTraffic:
 		if canary.Calls+baseline.Calls == 0 {
 			return "no traffic was reported; route requests through the SDK or 'muster proxy'"
 		}
-		return fmt.Sprintf("too little traffic, with %d successful calls to the canary and %d calls to the baseline",
+		return fmt.Sprintf("not enough traffic: %d successful calls to the canary, %d calls to the baseline",
 			canary.Successful, baseline.Calls)
 	case registry.VerdictSuperseded:
-		return fmt.Sprintf("version %s started before the verdict", r.SupersededBy)
+		return fmt.Sprintf("superseded by version %s before a verdict was reached", r.SupersededBy)
 
 	case registry.VerdictFailures:
 		what := "failed"
@@ -70,7 +70,7 @@ func RolloutReason(r registry.RolloutReason) string {
 		}
 		return compareFailures(what, r, func(f registry.RolloutFigures) uint64 { return f.Failed + f.Stalled })
 	case registry.VerdictClientErrors:
-		return compareFailures("got 4xx or failed", r, func(f registry.RolloutFigures) uint64 {
+		return compareFailures("failed or returned 4xx", r, func(f registry.RolloutFigures) uint64 {
 			return f.Failed + f.Stalled + f.ClientErrors
 		})
 	case registry.VerdictMostFailed:
@@ -85,9 +85,9 @@ func RolloutReason(r registry.RolloutReason) string {
 	case registry.VerdictCrashes:
 		return fmt.Sprintf("crashes or failed health checks: canary %d, baseline %d", canary.Crashes, baseline.Crashes)
 	case registry.VerdictUnhealthy:
-		return fmt.Sprintf("it had no healthy instance for %s", registry.RolloutGracePeriod)
+		return fmt.Sprintf("the canary had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictAborted:
-		return "aborted on request"
+		return "aborted manually"
 	default:
 		return string(r.Code)
 	}
@@ -97,7 +97,7 @@ func compareFailures(what string, r registry.RolloutReason, counted func(registr
 	percent := func(f registry.RolloutFigures) string {
 		return api.Percent(float64(counted(f)) / float64(max(f.Calls, 1)))
 	}
-	return fmt.Sprintf("%d of %d calls to the canary %s (%s), and %d of %d to the baseline (%s)",
+	return fmt.Sprintf("%d of %d calls to the canary %s (%s), versus %d of %d to the baseline (%s)",
 		counted(r.Canary), r.Canary.Calls, what, percent(r.Canary),
 		counted(r.Baseline), r.Baseline.Calls, percent(r.Baseline))
 }

@@ -35,11 +35,11 @@ func message(r history.Record) string {
 // subjectOf returns "payments 2.4", or "payments" without a version.
 func subjectOf(service, version string) string { return joined(service, " ", version) }
 
-// failoverMessage returns, for example, "payments failed over, and was served from west for 3 minutes".
+// failoverMessage returns, for example, "payments failed over and was served from west for 3 minutes".
 func failoverMessage(f *history.Failover) string {
 	text := f.Service
 	if !f.RemoteOnly {
-		text += " failed over, and"
+		text += " failed over and"
 	}
 	switch sites := wordList(f.Sites); {
 	case !f.Ended:
@@ -67,7 +67,7 @@ func policyMessage(p *history.PolicyChange) string {
 	case p.Deleted:
 		return p.Service + ": the policy was deleted"
 	case len(p.Changes) == 0:
-		return p.Service + ": the policy was written without a change"
+		return p.Service + ": the policy was saved with no changes"
 	}
 	var parts []string
 	for _, change := range p.Changes {
@@ -79,13 +79,13 @@ func policyMessage(p *history.PolicyChange) string {
 func describePolicyChange(c history.FieldChange) string {
 	switch {
 	case c.Field == history.FieldMore:
-		return fmt.Sprintf("%v more changed", c.New)
+		return fmt.Sprintf("%v more settings changed", c.New)
 	case c.Field == history.FieldRoutes:
 		return "the routes changed"
 	case c.Field == history.FieldEnforce && c.New == true:
-		return "the access rules were enforced"
+		return "access enforcement was enabled"
 	case c.Field == history.FieldEnforce:
-		return "the access rules were no longer enforced"
+		return "access enforcement was disabled"
 	case c.Field == history.FieldAllow && c.New != nil:
 		return c.Key + " was added to the allowed callers"
 	case c.Field == history.FieldAllow:
@@ -93,7 +93,7 @@ func describePolicyChange(c history.FieldChange) string {
 	case c.Field == history.FieldAutoRollout && c.New == nil:
 		return "automatic rollouts were disabled"
 	case c.Field == history.FieldAutoRollout && c.Old == nil:
-		return "automatic rollouts were enabled, with a duration of " + valueWords(c.New)
+		return "automatic rollouts were enabled with a duration of " + valueWords(c.New)
 	case c.New == nil:
 		return fmt.Sprintf("the %s was removed", fieldWords(c))
 	case c.Old == nil:
@@ -127,14 +127,14 @@ func describeChanges(changes []history.FieldChange) string {
 
 // fieldNames has the fields that are not called like their path.
 var fieldNames = map[history.Field]string{
-	history.FieldTTL:             "lease ttl",
+	history.FieldTTL:             "lease TTL",
 	history.FieldDeregisterAfter: "lease's deregister_after",
 	history.FieldTags:            "tag",
 	history.FieldStickyHeader:    "sticky header",
 	history.FieldStickyCookie:    "sticky cookie",
 	history.FieldPinHeader:       "pin header",
 	history.FieldTryTimeout:      "try timeout",
-	history.FieldAutoRollout:     "duration of rollouts",
+	history.FieldAutoRollout:     "rollout duration",
 	history.FieldRetries:         "number of retries",
 	history.FieldSplit:           "share of version",
 }
@@ -144,7 +144,7 @@ func fieldWords(c history.FieldChange) string {
 	case c.IsVersion():
 		return "version"
 	case c.Field == history.FieldSplit && c.Key == "":
-		return "share of the instances without a version"
+		return "share of unversioned instances"
 	default:
 		return joined(cmp.Or(fieldNames[c.Field], string(c.Field)), " ", c.Key)
 	}

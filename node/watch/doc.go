@@ -1,12 +1,13 @@
-// Package watch builds the events of a watch, which bring a client from its position to the newest
-// state.
+// Package watch builds the events that bring a watching client from its current position up to the
+// latest state.
 //
-// A client has a position and no queue. When its connection is ready for more events, a [Cursor]
-// reads the changes since the position from the change log of the state. So a slow client uses
-// memory only for its unread events and skips changes that were undone, and a client can continue
-// on any node. Clients with the same query share the encoded events.
+// The server tracks a position for each client instead of queuing events. When the connection is
+// ready for more events, a [Cursor] reads the changes since that position from the state's change
+// log. As a result, a slow client holds memory only for its unread events and skips changes that
+// have since been undone, and any client can resume on any node. Clients with identical queries
+// share the encoded events.
 //
-// This package does not wait and reads no clock. Package node does both.
+// This package never blocks or reads the clock; package node is responsible for both.
 //
 // This package is part of the Muster server. It is not a stable API.
 package watch

@@ -30,7 +30,7 @@ func NewEvent(kind api.EventType, body any) Event { return Event{Kind: kind, Dat
 func encode(body any) []byte {
 	b, err := api.Encode(body)
 	if err != nil {
-		panic(fmt.Sprintf("watch: encode an event: %v", err)) // Encoding strings and numbers can't fail.
+		panic(fmt.Sprintf("watch: encode event: %v", err)) // Encoding strings and numbers can't fail.
 	}
 	return b
 }
@@ -103,7 +103,8 @@ func preservationOf(s *catalog.Service) *api.Preservation {
 	for i := range s.Instances() {
 		for _, c := range i.Checks {
 			if c.Preserved && i.Preserved() {
-				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances in discovery are kept, such as %s: %q",
+				return &api.Preservation{Reason: fmt.Sprintf("%d of %d discoverable instances are being preserved "+
+					"despite failing checks (for example %s: %q)",
 					s.Preserved(), s.Healthy(), i.ID, c.Explanation())}
 			}
 		}

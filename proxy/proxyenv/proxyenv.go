@@ -1,5 +1,5 @@
-// Package proxyenv handles variables such as http_proxy, so that an application uses its proxy and
-// the proxy does not use itself.
+// Package proxyenv manages environment variables such as http_proxy, so that an application sends
+// its traffic through the proxy while the proxy avoids routing through itself.
 package proxyenv
 
 import (

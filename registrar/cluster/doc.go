@@ -1,15 +1,19 @@
-// Package cluster copies services from the Muster cluster of another site, as a source for package
-// registrar. It watches both clusters, and only reads the other one.
+// Package cluster is a source for package registrar that copies services from the Muster cluster at
+// another site. It watches both the local and the remote cluster, and never writes to the remote
+// one. It follows these rules:
 //
-//  1. A service is copied only while it has no healthy instance here, apart from copies from other
-//     sites. So a service that runs at both sites fails over and back, and one that runs only at the
-//     other site is always copied.
-//  2. Only what the other site's DNS would return is copied. So a rollback there holds here too.
-//  3. A copy from another site is never copied, so syncs in both directions form no loop.
-//  4. While the other cluster can't be read, its last list applies, also to a failover that begins
-//     later. A sync that has no list keeps the healthy copies that it finds. Rule 1 holds in both
-//     cases.
-//  5. While this cluster can't be read, the sync sends only heartbeats.
+//  1. A service is copied only while it has no healthy local instance, not counting copies from
+//     other sites. A service that runs at both sites therefore fails over and back, and one that
+//     runs only at the remote site is always copied.
+//  2. Only instances that the remote site's DNS would return are copied, so a rollback at that site
+//     also takes effect locally.
+//  3. Copies from another site are never copied again, so syncing in both directions cannot create
+//     a loop.
+//  4. While the remote cluster cannot be read, its last known list is used, even for a failover
+//     that starts later. A sync that has no list yet keeps any healthy copies that already exist.
+//     Rule 1 applies in both cases.
+//  5. While the local cluster cannot be read, the sync only sends heartbeats.
 //
-// Rules 1 to 3 are in what_to_copy.go, and rules 4 and 5 in source.go. view.go watches a cluster.
+// Rules 1 to 3 are implemented in what_to_copy.go, and rules 4 and 5 in source.go. The code that
+// watches a cluster is in view.go.
 package cluster

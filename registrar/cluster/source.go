@@ -14,7 +14,7 @@ import (
 	"github.com/musterhq/muster/registrar"
 )
 
-var errSameCluster = errors.New("--from and --addr lead to the same cluster")
+var errSameCluster = errors.New(`the "from" and "addr" settings point to the same cluster`)
 
 // Source lists the copies that a cluster needs from the cluster of another site. It is not safe for
 // concurrent use.
@@ -108,13 +108,13 @@ func (s *Source) findProblem(local *view, remote result) error {
 	return nil
 }
 
-func localError(err error) error { return fmt.Errorf("this site's cluster (--addr): %w", err) }
+func localError(err error) error { return fmt.Errorf("local cluster: %w", err) }
 
 // remoteError attributes an error to the other site's cluster.
 func remoteError(err error) error {
 	if errors.Is(err, api.ErrUnauthorized) {
-		err = fmt.Errorf("%w: --from-token-file must have a token of that cluster that is still valid",
+		err = fmt.Errorf("%w: the from-token-file setting must point to a valid token for that cluster",
 			api.ErrUnauthorized)
 	}
-	return fmt.Errorf("the other site's cluster (--from): %w", err)
+	return fmt.Errorf("remote cluster: %w", err)
 }

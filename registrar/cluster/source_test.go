@@ -63,8 +63,8 @@ func TestServiceFailsOverAndBack(t *testing.T) {
 			east.register("d")
 			east.wantCopies(moment, "")
 
-			w.wantLog("a failover begins", 2)
-			w.wantLog("a failover ends", 2)
+			w.wantLog("service failed over", 2)
+			w.wantLog("service failed back", 2)
 			w.wantLog("level=WARN", 2)
 			w.wantLog("level=ERROR", 0)
 		})
@@ -76,7 +76,7 @@ func TestOnlyChosenServicesAreCopied(t *testing.T) {
 		west.register("a")
 		p := east.syncFrom(west, "we", "db*")
 		east.wantCopies(time.Minute, "")
-		w.wantLog("no healthy instance at either site", 2)
+		w.wantLog("no healthy instances at either site", 2)
 
 		p.services = []string{"web"}
 		p.restart()
@@ -167,12 +167,12 @@ func TestLastListAppliesWhileTheLinkIsDown(t *testing.T) {
 			if age := p.metric("muster_sync_list_age_seconds"); age < 20*60 {
 				t.Errorf("the list is %v s old, want at least 20 minutes", age)
 			}
-			w.wantLog("the source fails", 1)
+			w.wantLog("continuing with last known state", 1)
 
 			east.deregister("a")
 			p.toRemote.set(up)
 			east.wantCopies(15*time.Second, "a.west b.west")
-			w.wantLog("can read the source again", 1)
+			w.wantLog("source is readable again", 1)
 		})
 	}
 }
@@ -185,7 +185,7 @@ func TestRestartWithoutTheOtherSiteKeepsTheFailover(t *testing.T) {
 		p.toRemote.set(refusing)
 		p.restart()
 		east.wantCopies(20*time.Minute, "a.west")
-		w.wantLog("changed an instance", 1)
+		w.wantLog("instance changed", 1)
 		east.register("a")
 		east.wantCopies(moment, "")
 	})
@@ -293,8 +293,8 @@ func TestProblemsShowBeforeAFailover(t *testing.T) {
 		west.put(onLoopback)
 		p := east.syncFrom(west, "web")
 		east.wantCopies(time.Minute, "")
-		w.wantLog("is on loopback", 1)
-		w.wantLog("can't fail over", 1)
+		w.wantLog("loopback address", 1)
+		w.wantLog("cannot fail over", 1)
 		if refused := p.metric("muster_sync_refused_entries"); refused != 1 {
 			t.Errorf("got %v refused entries, want 1", refused)
 		}
@@ -324,7 +324,7 @@ func TestOriginalThatBecomesInvalidKeepsItsCopyDuringAFailover(t *testing.T) {
 				}
 				west.put(tooLarge)
 				east.wantCopies(time.Minute, "a.west")
-				w.wantLog("is not synced", 1)
+				w.wantLog("entry not synced", 1)
 
 				end(east, west)
 				east.wantCopies(time.Second, "")
@@ -341,6 +341,6 @@ func TestClusterIsNotItsOwnSource(t *testing.T) {
 		east.deregister("a")
 		east.wantCopies(time.Minute, "")
 		w.wantLog("the same cluster", 1)
-		w.wantLog("changed an instance", 0)
+		w.wantLog("instance changed", 0)
 	})
 }

@@ -66,18 +66,18 @@ func (l *statusLog) logChange(before State, s Status) {
 	log := l.log.With("service", s.Service, "local", s.Local, "remote", s.Remote)
 	switch {
 	case s.State == Copied && before == CanFailOver:
-		log.Warn("a failover begins: the service is served from the other site")
+		log.Warn("service failed over to the remote site")
 	case s.State == Copied:
-		log.Info("a service is served from the other site")
+		log.Info("service is served from the remote site")
 	case s.State == CanFailOver && before == Copied:
-		log.Info("a failover ends: the service is served here again")
+		log.Info("service failed back to the local site")
 	case s.State == CanFailOver:
-		log.Info("a service is served here, and can fail over")
+		log.Info("service is served locally and can fail over")
 	case s.State == NoFallback:
-		log.Warn("a service can't fail over, because the other site has no instance to copy")
+		log.Warn("service cannot fail over: no instances to copy from the remote site")
 	case s.State == Refused:
-		log.Warn("a service can't fail over, because the sync must refuse its instances at the other site")
+		log.Warn("service cannot fail over: the sync refused all remote instances")
 	case s.State == Down:
-		log.Warn("a service has no healthy instance at either site")
+		log.Warn("service has no healthy instances at either site")
 	}
 }

@@ -211,7 +211,7 @@ func (v *view) apply(event api.Event, chosen auth.Patterns) (bool, error) {
 
 	var c change
 	if err := json.Unmarshal(event.Data, &c); err != nil {
-		return false, fmt.Errorf("a node has sent an invalid event: %w", err)
+		return false, fmt.Errorf("decode watch event: %w", err)
 	}
 	if !chosen.Match(c.Service) || c.Service == registry.HostService {
 		return false, nil
@@ -226,7 +226,7 @@ func (v *view) apply(event api.Event, chosen auth.Patterns) (bool, error) {
 	}
 	for _, i := range slices.Concat(c.Instances, c.Upserted) {
 		if i == nil {
-			return false, errors.New("a node has sent an instance that is null")
+			return false, errors.New("watch event contains a null instance")
 		}
 		next.instances[i.ID] = i
 	}

@@ -56,7 +56,7 @@ func (i *instance) entry(owner string) registrar.Entry {
 		Lease:    registrar.CopyLease(),
 	})
 	if service.Port == 0 {
-		err = errors.New("it has no port: give it one in Consul")
+		err = errors.New("instance has no port; set one in Consul")
 	}
 	origin := fmt.Sprintf("%s on node %s", service.ID, i.Node.Node)
 	return registrar.Entry{Origin: origin, Instance: copied, Health: i.health(), Err: err}

@@ -1,9 +1,9 @@
-// Package consul lists the instances in a datacenter of Consul, as a source for package registrar.
-// It only reads, through Consul's HTTP API.
+// Package consul is a source for package registrar that lists the instances in a Consul datacenter.
+// It uses Consul's HTTP API and never writes to Consul.
 //
-// Consul does not refuse a read for which a token lacks the permission. It leaves out the results,
-// so that a lost permission looks like an empty catalog (consul 12328). A list therefore fails if
-// Consul hides its own servers, or says that it has left out instances.
+// When a token is not permitted to read something, Consul filters the results instead of rejecting
+// the request, so a revoked permission looks like an empty catalog (Consul issue 12328). Listing
+// therefore fails if Consul hides its own servers or reports that it filtered out instances.
 package consul
 
 import (
@@ -37,8 +37,8 @@ const (
 	parallelReads = 8
 )
 
-var errPermission = errors.New("--from-token-file must have a token with service:read for the service consul " +
-	"and for each copied service, and node:read for all nodes")
+var errPermission = errors.New("the from-token-file setting must point to a token with " +
+	"service:read on the consul service and on every copied service, and node:read on all nodes")
 
 // Datacenter is a [remote.Registry].
 type Datacenter struct {
@@ -84,7 +84,7 @@ func (d *Datacenter) checkPermissions(ctx context.Context) error {
 		return err
 	}
 	if len(servers) == 0 {
-		return fmt.Errorf("the service consul has no instances: %w", errPermission)
+		return fmt.Errorf("no Consul servers are visible in the catalog; %w", errPermission)
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 		// At the end of a move, Consul's address may lead to Muster. The list would then lack all
 		// copies, and they would be deregistered.
 		if i.owner() == d.Owner {
-			return nil, fmt.Errorf("the source has the copies of %s, so it is Muster and not Consul", d.Owner)
+			return nil, fmt.Errorf("source is a Muster cluster, not Consul: it lists the copies owned by %s", d.Owner)
 		}
 		if i.isApplication() && !i.mayFormLoop() {
 			entries = append(entries, i.entry(d.Owner))
@@ -153,7 +153,7 @@ func refusal(service string, err error) registrar.Entry {
 
 func validateServiceName(service string) error {
 	if strings.Contains("/"+service, "//") {
-		return errors.New("its name begins with a slash or has two in a row, so Consul's API can't return it")
+		return errors.New(`the Consul API cannot return a service whose name starts with "/" or contains "//"`)
 	}
 	return registry.ValidateNames(service, "any-id")
 }
@@ -168,7 +168,7 @@ func (d *Datacenter) readInstances(ctx context.Context, service string) ([]insta
 		return nil, err
 	}
 	if header.Get(filteredHeader) == "true" {
-		return nil, fmt.Errorf("instances of the service %s are hidden: %w", service, errPermission)
+		return nil, fmt.Errorf("instances of service %s are hidden by Consul ACLs; %w", service, errPermission)
 	}
 	return instances, nil
 }

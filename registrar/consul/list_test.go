@@ -68,7 +68,7 @@ func TestCopyOfAnInstance(t *testing.T) {
 			`"Port": 1`, `{"Name": "disk", "Status": "critical", "Output": "full\n"}, {"Status": "passing"}`,
 			"127.0.0.1:1 [] 1 unhealthy disk is critical in Consul: full",
 		},
-		{`"Port": 0`, "", "it has no port: give it one in Consul"},
+		{`"Port": 0`, "", "instance has no port; set one in Consul"},
 		{`"Port": 1, "Kind": "connect-proxy"`, "", ""},
 		{`"Port": 1, "Meta": {"muster.owner": "consul:dc2"}`, "", ""},
 		{`"Port": 1, "Meta": {"muster.owner": "cluster:west"}`, "", ""},
@@ -117,7 +117,7 @@ func TestListThatMayBeIncompleteIsAnError(t *testing.T) {
 		"one read fails": {func(c *fakeConsul) { c.services["web2"] = "{" }, "web2"},
 		"the address leads to Muster": {func(c *fakeConsul) {
 			c.services["web"] = element(`"Meta": {"muster.owner": "consul:dc1"}`, "")
-		}, "Muster and not Consul"},
+		}, "not Consul"},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {

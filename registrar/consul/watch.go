@@ -63,7 +63,7 @@ func (d *Datacenter) awaitChange(ctx context.Context, path string, index uint64)
 
 	next, err := strconv.ParseUint(response.Header.Get(indexHeader), 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("the response to %s has no valid header %s", path, indexHeader)
+		return 0, fmt.Errorf("response to %s has a missing or invalid %s header", path, indexHeader)
 	}
 	return max(next, 1), nil // A query with the index 0 does not block.
 }

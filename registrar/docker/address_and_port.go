@@ -31,7 +31,7 @@ func (e *Engine) endpointOf(c details) (address string, port int, err error) {
 	if address != "" {
 		return address, number, nil
 	}
-	return "", 0, fmt.Errorf("it has no address in the network %q of the label %s; its networks are %v",
+	return "", 0, fmt.Errorf("container has no address in network %q (set by the %s label); its networks are %v",
 		name, networkLabel, slices.Sorted(maps.Keys(c.NetworkSettings.Networks)))
 }
 
@@ -40,7 +40,7 @@ func innerPort(c details) (network.Port, error) {
 	if text, ok := c.Config.Labels[portLabel]; ok {
 		port, err := network.ParsePort(text)
 		if err != nil {
-			return port, fmt.Errorf("the label %s must be a port such as 8080 or 53/udp, not %q", portLabel, text)
+			return port, fmt.Errorf("invalid %s label %q: must be a port such as 8080 or 53/udp", portLabel, text)
 		}
 		return port, nil
 	}
@@ -52,8 +52,8 @@ func innerPort(c details) (network.Port, error) {
 	if len(ports) == 1 && !strings.Contains(ports[0], "-") {
 		return network.ParsePort(ports[0])
 	}
-	return network.Port{}, fmt.Errorf("it does not expose exactly one port: "+
-		"set the label %s to the port inside the container", portLabel)
+	return network.Port{}, fmt.Errorf("container does not expose exactly one port; "+
+		"set the %s label to the port inside the container", portLabel)
 }
 
 // published chooses among the bindings of a port.
@@ -87,7 +87,7 @@ func (e *Engine) published(inner network.Port, bindings []binding) (address stri
 		}
 	}
 	if len(candidates) == 0 {
-		return "", 0, fmt.Errorf("its port %s is not published at %s: publish it, or set the label %s",
+		return "", 0, fmt.Errorf("container port %s is not published on %s; publish it or set the %s label",
 			inner, e.Address, networkLabel)
 	}
 
@@ -95,8 +95,8 @@ func (e *Engine) published(inner network.Port, bindings []binding) (address stri
 		return cmp.Or(cmp.Compare(a.rank, b.rank), cmp.Compare(a.address, b.address), cmp.Compare(a.port, b.port))
 	})
 	if best.rank == rankLoopback && !e.NodesOnLoopback {
-		return "", 0, fmt.Errorf("its port %s is published only at the loopback address %s, "+
-			"which other machines can't reach: publish it at %s, or set the label %s",
+		return "", 0, fmt.Errorf("container port %s is published only on loopback address %s, "+
+			"which other machines cannot reach; publish it on %s or set the %s label",
 			inner, best.address, e.Address, networkLabel)
 	}
 	return best.address, best.port, nil

@@ -1,9 +1,10 @@
-// Package docker lists the containers of Docker or podman that have the label muster.service, as a
-// source for package registrar.
+// Package docker is a source for package registrar that lists the Docker or Podman containers with
+// a muster.service label.
 //
-// The list of the engine says which containers run. Their ports and their health need an inspection
-// of each, which costs more. Events only make a list or an inspection happen sooner, because
-// engines lose events, and podman has none for the beginning of a stop.
+// The engine's container list determines which containers are running. Finding their ports and
+// health requires inspecting each one, which is more expensive. Events only trigger an earlier list
+// or inspection, because engines can drop events and Podman emits none when a container starts to
+// shut down.
 package docker
 
 import (
@@ -80,10 +81,10 @@ func FromEnvironment() (*Engine, error) {
 func newEngine(newClient func() (*client.Client, error)) (*Engine, error) {
 	library, err := newClient()
 	if err == nil && strings.HasPrefix(library.DaemonHost(), "ssh:") {
-		err = errors.New("ssh is not supported: run the sync on the host of the engine")
+		err = errors.New("ssh is not supported; run the sync on the same host as the container engine")
 	}
 	if err != nil {
-		return nil, fmt.Errorf("DOCKER_HOST or DOCKER_CERT_PATH: %w", err)
+		return nil, fmt.Errorf("invalid DOCKER_HOST or DOCKER_CERT_PATH: %w", err)
 	}
 	return &Engine{newClient: newClient, api: newEngineAPI(library)}, nil
 }
@@ -280,7 +281,7 @@ func (e *Engine) entries() (entries []registrar.Entry) {
 				Service: registry.FoldName(c.summary.Labels[serviceLabel]),
 				ID:      e.instanceID(c.name()),
 			}
-			entry.Err = fmt.Errorf("its state is unknown: %w", c.err)
+			entry.Err = fmt.Errorf("container state is unknown: %w", c.err)
 		case !state.Running && !state.Paused, state.Restarting:
 			continue
 		default:

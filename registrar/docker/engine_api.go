@@ -82,7 +82,7 @@ func (a engineAPI) negotiate(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if _, err := a.library.Ping(ctx, client.PingOptions{NegotiateAPIVersion: true}); err != nil {
-		return fmt.Errorf("%w; for podman or another socket, set DOCKER_HOST", err)
+		return fmt.Errorf("%w; set DOCKER_HOST to use Podman or a different socket", err)
 	}
 	return nil
 }
@@ -161,6 +161,6 @@ func (a engineAPI) get(ctx context.Context, path string, into any) error {
 	default:
 		const maxErrorBytes = 512
 		text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBytes))
-		return fmt.Errorf("the engine responds with %s: %s", response.Status, bytes.TrimSpace(text))
+		return fmt.Errorf("container engine returned %s: %s", response.Status, bytes.TrimSpace(text))
 	}
 }

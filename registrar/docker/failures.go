@@ -14,7 +14,7 @@ import (
 const maxFailureTime = 2 * time.Minute
 
 // ErrGaveUp means that the sync must exit, so that its supervisor starts it again.
-var ErrGaveUp = errors.New("the container engine has failed for two minutes")
+var ErrGaveUp = errors.New("giving up after two minutes of container engine errors")
 
 // recordFailure makes the next try begin from scratch, or returns [ErrGaveUp].
 func (e *Engine) recordFailure(failure error) error {
@@ -43,7 +43,7 @@ func (e *Engine) inspectionFailure() (failure error) {
 			return nil
 		}
 		if !errors.Is(c.err, errNotFound) {
-			failure = fmt.Errorf("no container can be inspected: %w", c.err)
+			failure = fmt.Errorf("failed to inspect any container: %w", c.err)
 		}
 	}
 	return failure

@@ -20,13 +20,13 @@ func healthOf(s state) registry.Report {
 	lastCheckFailed := len(h.Log) > 0 && h.Log[len(h.Log)-1].ExitCode != 0
 	switch {
 	case s.Paused:
-		report.Output = "the container is paused"
+		report.Output = "container is paused"
 	case h.Status == "", h.Status == "none", h.Status == "healthy":
 		report.Status = registry.Healthy
 	case h.Status == "unhealthy" && lastCheckFailed:
 		last := h.Log[len(h.Log)-1]
 		output := cmp.Or(strings.TrimSpace(last.Output), "no output")
-		report.Output = fmt.Sprintf("HEALTHCHECK exits with %d: %s", last.ExitCode, output)
+		report.Output = fmt.Sprintf("HEALTHCHECK exited with status %d: %s", last.ExitCode, output)
 	default: // after a start or a pause
 		report.Output = "HEALTHCHECK has not succeeded yet"
 	}

@@ -69,7 +69,7 @@ func applyLabel(i *registry.Instance, label, value string) (err error) {
 	case "muster.weight":
 		i.Weight, err = strconv.Atoi(value)
 		if err != nil || i.Weight == 0 {
-			return fmt.Errorf("the label %s must be 1 to 65535, not %q", label, value)
+			return fmt.Errorf("invalid %s label %q: must be between 1 and 65535", label, value)
 		}
 	case "muster.check-http":
 		i.Checks = []registry.Check{{Type: registry.CheckHTTP, Path: value}}
@@ -77,7 +77,7 @@ func applyLabel(i *registry.Instance, label, value string) (err error) {
 		if key, ok := strings.CutPrefix(label, "muster.meta."); ok {
 			i.Metadata[key] = value
 		} else if strings.HasPrefix(label, "muster.") {
-			return fmt.Errorf("the label %s is unknown; 'muster sync docker --help' lists the labels", label)
+			return fmt.Errorf("unknown label %s; see 'muster help sync docker' for the supported labels", label)
 		}
 	}
 	return nil

@@ -28,7 +28,7 @@ func TestInstanceOf(t *testing.T) {
 		{mode: "host", labels: "port=80", want: `"address":"127.0.0.7","port":80,`},
 		{ports: anywhere, labels: "network=back", want: `"address":"127.0.1.2","port":80,`},
 		{ports: anywhere, labels: "network=front", want: "its networks are [back]"},
-		{ports: anywhere, labels: "networks=back", want: "muster.networks is unknown"},
+		{ports: anywhere, labels: "networks=back", want: "unknown label muster.networks"},
 		{
 			ports: anywhere, labels: "zone=z weight=5 tags=a,b, meta.a.b=c",
 			want: `"zone":"z","weight":5,"tags":["a","b"],"metadata":{"a.b":"c"`,

@@ -10,36 +10,45 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// checkConflicts returns a [fault.ErrConflict] with all entries that somebody else has registered.
-func checkConflicts(plan registrar.Plan) error {
-	var lines []string
-	for _, c := range plan {
-		if conflict, ok := errors.AsType[*registrar.ConflictError](c.Err); ok {
-			lines = append(lines, fmt.Sprintf("%s: %s", c.Origin, conflict))
-			lines = append(lines, howToTakeOver(conflict.Other, &c.Instance)...)
-		}
-	}
-	if len(lines) == 0 {
-		return nil
-	}
-	return fault.Conflictf("nothing was written; remove these entries, or take them over:\n%s",
-		strings.Join(lines, "\n"))
+// ConflictsError is returned by [Set.Apply] if entries are already registered by another owner, an
+// application or an operator. It matches [fault.ErrConflict].
+type ConflictsError struct{ Conflicts []Conflict }
+
+// Conflict is an entry that collides with an instance that belongs to someone else.
+type Conflict struct {
+	Entry registrar.Entry
+	Other *registry.Instance
 }
 
-// howToTakeOver returns indented lines that say how the wanted instance can replace the other one.
-func howToTakeOver(other, wanted *registry.Instance) []string {
-	deregister := fmt.Sprintf("run 'muster deregister %s %s', and apply again", other.Service, other.ID)
-	if other.Lease != nil {
-		return []string{"  to take it over, stop what sends its heartbeats, " + deregister}
-	}
+// String returns the location of the entry and who registered the other instance.
+func (c Conflict) String() string { return fmt.Sprintf("%s: %s", c.Entry.Origin, c.Entry.Err) }
 
-	withoutGap := fmt.Sprintf("repeat its 'muster register' with --meta %s=%s, and apply again",
-		registrar.OwnerKey, wanted.Metadata[registrar.OwnerKey])
-	if strings.HasPrefix(other.Metadata[registrar.OwnerKey], ownerPrefix) {
-		withoutGap = "remove it from the other owner's file, and apply all files of both owners with --prune"
+// IsBetweenFiles reports whether the other instance was also registered from a file.
+func (c Conflict) IsBetweenFiles() bool {
+	return strings.HasPrefix(c.Other.Metadata[registrar.OwnerKey], ownerPrefix)
+}
+
+func (e *ConflictsError) Error() string {
+	lines := make([]string, 0, len(e.Conflicts))
+	for _, c := range e.Conflicts {
+		lines = append(lines, c.String())
 	}
-	if other.ID != wanted.ID {
-		withoutGap = fmt.Sprintf("give the entry the id %s, %s", other.ID, withoutGap)
+	return strings.Join(lines, "\n")
+}
+
+// Unwrap returns [fault.ErrConflict].
+func (e *ConflictsError) Unwrap() error { return fault.ErrConflict }
+
+// checkConflicts returns a [ConflictsError] if the plan contains any conflicts.
+func checkConflicts(plan registrar.Plan) error {
+	var conflicts []Conflict
+	for _, c := range plan {
+		if conflict, ok := errors.AsType[*registrar.ConflictError](c.Err); ok {
+			conflicts = append(conflicts, Conflict{Entry: c.Entry, Other: conflict.Other})
+		}
 	}
-	return []string{"  to take it over, " + deregister, "  or, without a gap in discovery, " + withoutGap}
+	if len(conflicts) == 0 {
+		return nil
+	}
+	return &ConflictsError{Conflicts: conflicts}
 }

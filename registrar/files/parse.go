@@ -55,7 +55,7 @@ func (s *Set) Add(name string, text []byte) error {
 		err := decoder.Decode(&document)
 		switch {
 		case errors.Is(err, io.EOF) && empty: // The command that should have written the file may have failed.
-			return fmt.Errorf("%s is empty: it needs an owner, and instances or policies", name)
+			return fmt.Errorf("%s is empty: expected an owner and either instances or policies", name)
 		case errors.Is(err, io.EOF):
 			return errors.Join(p.errs...)
 		case err != nil:
@@ -82,7 +82,7 @@ func (p *parser) document(n *yaml.Node) {
 	name := fields["owner"]
 	isText := name.Kind == yaml.ScalarNode && name.Tag != "!!null"
 	if !isText || !registry.ValidName(name.Value) {
-		p.check(n, invalid("owner", "must be a name for the instances of this file, such as databases"))
+		p.check(n, invalid("owner", "must be a name that identifies this file's instances, such as databases"))
 		return
 	}
 	owner := ownerPrefix + name.Value
@@ -98,10 +98,10 @@ func (p *parser) document(n *yaml.Node) {
 	if !instances.IsZero() {
 		p.set.owners[owner] = entries
 	} else if policies.IsZero() {
-		p.check(n, errors.New("instances or policies are missing; for no instances, write 'instances: []'"))
+		p.check(n, errors.New("either instances or policies is required; use 'instances: []' to declare no instances"))
 	}
 
-	keysAndValues := p.content(&policies, yaml.MappingNode, "policies must have the names of services as keys")
+	keysAndValues := p.content(&policies, yaml.MappingNode, "policies must be a map keyed by service name")
 	for pair := range slices.Chunk(keysAndValues, 2) {
 		p.policy(pair[0], pair[1])
 	}
@@ -113,11 +113,11 @@ func (p *parser) instance(owner string, n *yaml.Node) registrar.Entry {
 		return registrar.Entry{}
 	}
 	if _, ok := i.Metadata[registrar.OwnerKey]; ok {
-		p.check(n, invalid("metadata."+registrar.OwnerKey, "is set by the field owner of the file"))
+		p.check(n, invalid("metadata."+registrar.OwnerKey, "is set automatically from the file's owner field"))
 	}
 	i, err := registrar.Prepare(owner, i)
 	if p.check(n, err) {
-		p.checkUnique(n, fmt.Sprintf("the instance %s of %s", i.ID, i.Service))
+		p.checkUnique(n, fmt.Sprintf("instance %s of service %s", i.ID, i.Service))
 	}
 	return registrar.Entry{Origin: p.origin(n.Line), Instance: i}
 }
@@ -128,24 +128,24 @@ func (p *parser) policy(service, n *yaml.Node) {
 		return
 	}
 	if decoded.Service != "" {
-		p.check(n, invalid("service", "is the key of the policy, so leave it out here"))
+		p.check(n, invalid("service", "must be omitted because the policy's key already names the service"))
 	}
 	decoded.Service = service.Value
 	decoded = decoded.Normalize()
 	p.check(n, decoded.Validate())
-	p.checkUnique(service, "the policy of "+decoded.Service)
+	p.checkUnique(service, "policy for service "+decoded.Service)
 	p.set.policies = append(p.set.policies, policy{origin: p.origin(service.Line), Policy: decoded})
 }
 
 // fields returns the fields of a node, and reports whether all are known.
 func (p *parser) fields(n *yaml.Node, known ...string) (fields map[string]yaml.Node, ok bool) {
 	if cmp.Or(n.Alias, n).Kind != yaml.MappingNode {
-		return nil, p.check(n, fmt.Errorf("expected fields such as %s and %s", known[0], known[1]))
+		return nil, p.check(n, fmt.Errorf("expected a map with fields such as %s and %s", known[0], known[1]))
 	}
 	ok = p.check(n, n.Decode(&fields))
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
 		if !slices.Contains(known, name) {
-			ok = p.check(n, invalid(name, "is not a known field; the fields are "+strings.Join(known, ", ")))
+			ok = p.check(n, invalid(name, "unknown field; valid fields are "+strings.Join(known, ", ")))
 		}
 	}
 	return fields, ok
@@ -163,7 +163,7 @@ func (p *parser) content(n *yaml.Node, kind yaml.Kind, problem string) []*yaml.N
 
 func (p *parser) checkUnique(n *yaml.Node, what string) {
 	if first, ok := p.set.origins[what]; ok {
-		p.check(n, fmt.Errorf("%s is already in %s", what, first))
+		p.check(n, fmt.Errorf("%s is already defined in %s", what, first))
 	}
 	p.set.origins[what] = p.origin(n.Line)
 }
@@ -212,7 +212,7 @@ func lineOf(n *yaml.Node, line int, path string) int {
 // decode decodes a node by the rules of the API.
 func decode(n *yaml.Node, v any) error {
 	if cmp.Or(n.Alias, n).Kind != yaml.MappingNode {
-		return errors.New("expected fields, or {} for none")
+		return errors.New("expected a map of fields, or {} for none")
 	}
 	body, err := strictjson.FromYAML(n)
 	if err != nil {

@@ -42,12 +42,12 @@ func TestTextStaysAsItIsWritten(t *testing.T) {
 func TestErrorsNameTheLine(t *testing.T) {
 	for _, test := range [][3]string{
 		{valid, "# nothing", "f is empty"},
-		{valid, "[]", "line 1: expected fields"},
+		{valid, "[]", "line 1: expected a map"},
 		{valid, "owner: db\ninstances:\n", "line 2: instances must be a list"},
-		{valid, "owner: db", "instances or policies are missing"},
+		{valid, "owner: db", "instances or policies is required"},
 		{"port: 5432", "port: 0443", "line 6: port"},
 		{"owner: db", "owner:", "line 1: owner"},
-		{"instances:", "instance:", "line 2: instance: is not a known field"},
+		{"instances:", "instance:", "line 2: instance: unknown field"},
 		{"port: 5432", "port: 70000", "line 6: port"},
 		{"port: 5432", "port: http", "line 6: port"},
 		{"tags: [1.10, no]", "port: 1", `line 7: mapping key "port" already defined`},
@@ -57,10 +57,10 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{"version:", "muster.owner:", "line 8: metadata.muster.owner"},
 		{"interval:", "every:", "line 11: checks[0].every"},
 		{"5s", "1ms", "line 11: checks[0].interval"},
-		{"5433", "5432", "line 12: the instance 127.0.0.1:5432 of postgres is already in f, line 3"},
+		{"5433", "5432", "line 12: instance 127.0.0.1:5432 of service postgres is already defined in f, line 3"},
 		{"2s", "2", "line 15: timeout"},
 		{"2.10: 5", "2.10: 500", "line 16: split"},
-		{"---", "  Payments: {}", "line 17: the policy of payments is already"},
+		{"---", "  Payments: {}", "line 17: policy for service payments is already"},
 		{"---", "---\nowner: b\nother: 1", "line 19: other"},
 	} {
 		err := new(Set).Add("f", []byte(strings.Replace(valid, test[0], test[1], 1)))

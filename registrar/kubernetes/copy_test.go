@@ -53,24 +53,24 @@ func TestEntries(t *testing.T) {
 		"no Pods":         {list{`"endpoints": null, "ports": null`}, nil},
 		"not chosen":      {list{label(serviceLabel, "other")}, nil},
 		"capital letters": {list{label(serviceLabel, "Web")}, list{healthy}},
-		"unknown label":   {list{label("muster.prot", "80")}, list{"muster.prot is ignored", healthy}},
+		"unknown label":   {list{label("muster.prot", "80")}, list{"unknown label muster.prot", healthy}},
 
-		"no port":             {list{`"ports": null`}, list{"have no port", keepsAny}},
+		"no port":             {list{`"ports": null`}, list{"no ports found", keepsAny}},
 		"port without number": {list{`"ports": [{"port": 0}]`}, list{"port"}},
 		"TCP and UDP":         {list{`"ports": [{"port": 80}, {"port": 80}]`}, list{healthy}},
 		"two ports":           {list{twoPorts}, list{"one of admin (90), http (80)", keeps90, keeps80}},
 		"port by name":        {list{choose("http")}, list{healthy}},
 		"port by number":      {list{choose("80")}, list{healthy}},
-		"unknown port":        {list{choose("grpc")}, list{`muster.port is "grpc"`, keeps90, keeps80}},
+		"unknown port":        {list{choose("grpc")}, list{`muster.port label "grpc"`, keeps90, keeps80}},
 
 		"two ports, not ready": {
-			list{twoPorts + "," + notReady}, list{"several ports", "90 unhealthy", "80 unhealthy"},
+			list{twoPorts + "," + notReady}, list{"multiple ports", "90 unhealthy", "80 unhealthy"},
 		},
-		"two ports, terminating": {list{twoPorts + "," + terminating}, list{"several ports"}},
-		"two ports, two slices":  {list{twoPorts + "," + notReady, twoPorts}, list{"several ports", keeps90, keeps80}},
+		"two ports, terminating": {list{twoPorts + "," + terminating}, list{"multiple ports"}},
+		"two ports, two slices":  {list{twoPorts + "," + notReady, twoPorts}, list{"multiple ports", keeps90, keeps80}},
 		"two ports, two Pods": {
 			list{twoPorts, twoPorts + `, "endpoints": [{"addresses": ["10.0.0.2"], "targetRef": {"name": "web-2"}}]`},
-			list{"several ports", keeps90, keeps80, "10.0.0.2 90 healthy refused", "10.0.0.2 80 healthy refused"},
+			list{"multiple ports", keeps90, keeps80, "10.0.0.2 90 healthy refused", "10.0.0.2 80 healthy refused"},
 		},
 
 		"ready in one slice":  {list{notReady, "", notReady}, list{healthy}},

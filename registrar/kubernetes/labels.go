@@ -19,14 +19,15 @@ const (
 // chosenPort returns the port at which the Pods of a slice are called. It never guesses.
 func (s *endpointSlice) chosenPort() (int, error) {
 	if len(s.Ports) == 0 {
-		return 0, errors.New("its Pods have no port: check the ports of the Service, and their targetPort")
+		return 0, errors.New("no ports found for the Service's Pods; check the Service's ports and their targetPort")
 	}
 	wanted, hasLabel := s.Metadata.Labels[portLabel]
 	if !hasLabel {
 		// One number may be listed twice, for TCP and for UDP.
 		first := s.Ports[0].Port
 		if slices.ContainsFunc(s.Ports, func(p port) bool { return p.Port != first }) {
-			return 0, fmt.Errorf("it has several ports: set the label %s to one of %s", portLabel, s.describePorts())
+			return 0, fmt.Errorf("the Service has multiple ports; set the %s label to one of %s",
+				portLabel, s.describePorts())
 		}
 		return first, nil
 	}
@@ -36,7 +37,7 @@ func (s *endpointSlice) chosenPort() (int, error) {
 			return p.Port, nil
 		}
 	}
-	return 0, fmt.Errorf("the label %s is %q, but its Pods have the ports %s", portLabel, wanted, s.describePorts())
+	return 0, fmt.Errorf("invalid %s label %q: must be one of the Pod ports %s", portLabel, wanted, s.describePorts())
 }
 
 // describePorts returns a text such as "http (8080), metrics (9090)".
@@ -68,7 +69,8 @@ func (s *endpointSlice) checkLabels() error {
 	for _, label := range slices.Sorted(maps.Keys(s.Metadata.Labels)) {
 		isKnown := label == serviceLabel || label == portLabel || strings.HasPrefix(label, metadataPrefix)
 		if strings.HasPrefix(label, labelPrefix) && !isKnown {
-			return fmt.Errorf("the label %s is ignored; 'muster sync kubernetes --help' lists the labels", label)
+			return fmt.Errorf("ignoring unknown label %s; see 'muster help sync kubernetes' for the supported labels",
+				label)
 		}
 	}
 	return nil

@@ -1,6 +1,6 @@
-// Package kubernetes lists the Pods behind the Services that have the label muster.service, as a
-// source for package registrar. It reads only EndpointSlices, to which Kubernetes copies the labels
-// of their Service.
+// Package kubernetes is a source for package registrar that lists the Pods behind Services with a
+// muster.service label. It only needs to read EndpointSlices, because Kubernetes copies a Service's
+// labels onto them.
 package kubernetes
 
 import (
@@ -26,7 +26,7 @@ const (
 	serviceAccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 )
 
-var errPermission = errors.New("the token for Kubernetes needs list and watch for endpointslices in all namespaces")
+var errPermission = errors.New("the Kubernetes token must be able to list and watch endpointslices in all namespaces")
 
 // InPod returns how a process in a Pod reaches the API server. Elsewhere it returns the zero value.
 func InPod(getenv func(string) string) remote.Config {
@@ -60,7 +60,7 @@ func (c *Cluster) List(ctx context.Context) ([]registrar.Entry, error) {
 		return nil, err
 	}
 	if list.Items == nil { // An empty list has an empty array.
-		return nil, errors.New("the response is no list of EndpointSlices, so the source is not Kubernetes")
+		return nil, errors.New("source is not a Kubernetes API server: response is not an EndpointSlice list")
 	}
 	return c.entries(list.Items), nil
 }
@@ -88,9 +88,9 @@ func (c *Cluster) Watch(ctx context.Context, changed func()) error {
 		case errors.Is(err, io.EOF):
 			return nil
 		case err != nil:
-			return fmt.Errorf("read the watch: %w", err)
+			return fmt.Errorf("read watch event: %w", err)
 		case event.Type == "ERROR":
-			return fmt.Errorf("the API server has ended the watch: %s", event.Object.Message)
+			return fmt.Errorf("watch terminated by the API server: %s", event.Object.Message)
 		}
 	}
 }

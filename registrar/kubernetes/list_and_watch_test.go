@@ -46,9 +46,9 @@ func TestList(t *testing.T) {
 		{200, `{"items": [` + item + `]}`, 1, noError},
 		{200, `{"items": []}`, 0, noError},
 		{200, `{"items": [` + item, 0, "unexpected end"},
-		{200, `{"status": "ok"}`, 0, "no list of EndpointSlices"},
+		{200, `{"status": "ok"}`, 0, "not an EndpointSlice list"},
 		{200, `<html>`, 0, "invalid character"},
-		{403, `{"message": "forbidden"}`, 0, "needs list and watch"},
+		{403, `{"message": "forbidden"}`, 0, "list and watch endpointslices"},
 		{503, `{"items": []}`, 0, "Service Unavailable"},
 	} {
 		entries, err := respondWith(t, test.status, test.body).List(t.Context())

@@ -125,7 +125,7 @@ func (c *childProcess) wait(ctx context.Context, beforeStop func(childRuns conte
 
 	switch {
 	case err != nil:
-		return fmt.Errorf("wait for the process: %w", err)
+		return fmt.Errorf("wait for process: %w", err)
 	case status.Signaled():
 		return &ExitError{Status: statusSignalBase + int(status.Signal()), Signal: status.Signal()}
 	case status.ExitStatus() != 0:

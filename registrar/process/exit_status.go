@@ -31,7 +31,7 @@ type ExitError struct {
 }
 
 func (e *ExitError) Error() string {
-	return fmt.Sprintf("the process exited with status %d", e.Status)
+	return fmt.Sprintf("process exited with status %d", e.Status)
 }
 
 // exitOf returns how a child has ended, given the result of starting it or of waiting for it. It
@@ -56,7 +56,7 @@ func exitOf(err error) *registry.Exit {
 // StartError reports that the child could not be started.
 type StartError struct{ err error }
 
-func (e *StartError) Error() string { return "start the process: " + e.err.Error() }
+func (e *StartError) Error() string { return "failed to start process: " + e.err.Error() }
 
 // Status returns the exit status that a shell would have: 127 if the command is missing, and 126 if
 // it can't be executed.

@@ -31,7 +31,7 @@ func (k *keeper) awaitReady(ctx context.Context) {
 		isDue := !isLogged && time.Since(start) >= slowStart
 		if isDue && !isLoggedElsewhere {
 			isLogged = true
-			k.OnError(fmt.Errorf("not ready for calls yet: %w; see 'muster why %s'", reason, k.Instance.Service))
+			k.OnError(fmt.Errorf("not ready for traffic yet: %w; see 'muster why %s'", reason, k.Instance.Service))
 		}
 	})
 	if err == nil {

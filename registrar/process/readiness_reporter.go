@@ -47,7 +47,7 @@ func (r *ReadinessReporter) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	isReady := r.isStarted && !r.isPortClosed && !r.isStopping
 	r.mu.Unlock()
 	if !isReady {
-		http.Error(w, "not ready; see the log of 'muster run'", http.StatusServiceUnavailable)
+		http.Error(w, "not ready; see the 'muster run' log for details", http.StatusServiceUnavailable)
 		return
 	}
 	fmt.Fprintln(w, "ready")
@@ -98,9 +98,9 @@ func (r *ReadinessReporter) setExtending(isWanted bool) {
 // adviceFor names the command that helps with a hold.
 func adviceFor(held *client.HoldError) string {
 	if held.State == registry.RolloutRunning {
-		return fmt.Sprintf("'muster rollout status %s %s' follows the rollout", held.Service, held.Version)
+		return fmt.Sprintf("follow the rollout with 'muster rollout status %s %s'", held.Service, held.Version)
 	}
-	return fmt.Sprintf("go back to an accepted version, or give this one another rollout with "+
+	return fmt.Sprintf("roll back to an accepted version, or retry this version with "+
 		"'muster rollout retry %s %s'", held.Service, held.Version)
 }
 
@@ -122,7 +122,7 @@ func (r *ReadinessReporter) reportStarted() {
 	r.isStarted = true
 	r.setExtending(false)
 	if r.hold != "" {
-		r.Log("ready: the hold has ended")
+		r.Log("ready: no longer held by the rollout")
 	}
 	if r.Notify != nil {
 		r.Notify(systemd.Ready)

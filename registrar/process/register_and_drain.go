@@ -1,8 +1,9 @@
-// Package process manages the application of muster run. It starts it as a child, passes on signals
-// to it, and keeps it registered while it can respond ([Run]). [RunUnregistered] and [KeepRegistered]
-// each do one half of that. The package also reaps orphans if this process is PID 1.
+// Package process supervises the application started by 'muster run'. [Run] starts the application
+// as a child process, forwards signals to it, and keeps it registered while it can serve traffic.
+// [RunUnregistered] only runs the child, and [KeepRegistered] only maintains the registration. When
+// running as PID 1, the package also reaps orphaned processes.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the command-line tool and is not a stable API.
 package process
 
 import (
@@ -63,7 +64,7 @@ type Config struct {
 }
 
 // ErrExposed means that callers can reach the application without passing its forwarder.
-var ErrExposed = errors.New("the application bypasses mutual TLS and the access rules")
+var ErrExposed = errors.New("callers can bypass mTLS and the access rules")
 
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits.
 // Before it passes on the first SIGTERM or SIGINT, it drains the instance. Once the child runs,
@@ -161,7 +162,7 @@ func (k *keeper) run(ctx context.Context) {
 		if next == "" {
 			return
 		}
-		k.OnError(fmt.Errorf("the address of this machine has changed from %s to %s", k.Instance.Address, next))
+		k.OnError(fmt.Errorf("local address changed from %s to %s", k.Instance.Address, next))
 		k.leaveAddress(ctx)
 		k.Instance.Address = next
 	}
@@ -280,7 +281,7 @@ func (k *keeper) reportFailedStart(ctx context.Context, exit *registry.Exit) {
 		_, err = apiclient.Do(ctx, k.API, apiclient.ReportFailedStart(i.Service, start))
 	}
 	if err != nil {
-		k.OnError(fmt.Errorf("can't record the failed start in the history: %w", err))
+		k.OnError(fmt.Errorf("could not record the startup failure in the history: %w", err))
 	}
 }
 

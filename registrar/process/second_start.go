@@ -29,6 +29,10 @@ const (
 	readTimeout  = 3 * time.Second
 )
 
+// ErrPortTaken is passed to [Config.OnRetry] while the instance is registered and a process other
+// than the child is listening on its port.
+var ErrPortTaken = errors.New("another process is listening on its port")
+
 // predecessor is an application on this machine from which the instance was taken over.
 type predecessor struct {
 	document registry.Instance
@@ -73,8 +77,8 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 	otherListens := len(others) > 0 || probedOther
 	listensItself := holdsPort || probedItself
 	if otherListens && !listensItself {
-		return nil, fmt.Errorf("%s %s is registered already, and another process listens at its port; "+
-			"stop that process, choose another port, or leave out --port for a job", stored.Spelling(), stored.ID)
+		return nil, fmt.Errorf("%s %s is already registered and %w; stop that process or choose another port",
+			stored.Spelling(), stored.ID, ErrPortTaken)
 	}
 	if len(others) > 0 && stored.RegistrationID != "" {
 		k.predecessor = &predecessor{document: *stored, sockets: others}
@@ -127,7 +131,8 @@ func (k *keeper) giveBack(ctx context.Context) {
 		err = k.replaceOwn(ctx, p.document)
 	}
 	if err != nil {
-		k.OnError(fmt.Errorf("can't give the instance back; the earlier process will register it again: %w", err))
+		k.OnError(fmt.Errorf("failed to hand the instance back to the previous process, "+
+			"which will re-register it: %w", err))
 	}
 }
 

@@ -72,7 +72,7 @@ func (k *keeper) reportPort(ctx context.Context, r *client.Registration) {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
 			open = false
 			k.Readiness.setPortClosed(true)
-			_ = r.Report(ctx, registry.Unhealthy, "the port refuses connections")
+			_ = r.Report(ctx, registry.Unhealthy, "port is refusing connections")
 		case !open && err == nil:
 			open = true
 			k.Readiness.setPortClosed(false)

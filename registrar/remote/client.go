@@ -30,7 +30,7 @@ const (
 )
 
 // ErrToken means that the token is missing, unknown, or lacks a permission.
-var ErrToken = errors.New("no access")
+var ErrToken = errors.New("access denied")
 
 // Config says how to reach a registry. A client reads the files whenever it needs them, because
 // tokens and CAs rotate.
@@ -92,7 +92,7 @@ func (c *Client) Get(ctx context.Context, path string, into any) (http.Header, e
 		err = json.Unmarshal(body, into)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the response of %s%s: %w", c.config.URL, path, err)
+		return nil, fmt.Errorf("read response from %s%s: %w", c.config.URL, path, err)
 	}
 	return response.Header, nil
 }
@@ -116,7 +116,7 @@ func (c *Client) Open(ctx context.Context, path string) (*http.Response, error) 
 	response, err := c.transport.RoundTrip(request)
 	if err != nil {
 		c.transport.CloseIdleConnections() // They may be dead too, and each would cost a timeout.
-		return nil, fmt.Errorf("can't reach %s: %w", c.config.URL, err)
+		return nil, fmt.Errorf("cannot reach %s: %w", c.config.URL, err)
 	}
 	if response.StatusCode != http.StatusOK {
 		defer func() { _ = response.Body.Close() }()
@@ -126,7 +126,7 @@ func (c *Client) Open(ctx context.Context, path string) (*http.Response, error) 
 }
 
 func (c *Client) errorOf(response *http.Response) error {
-	text := fmt.Sprintf("%s responds with %s: %s", c.config.URL, response.Status, messageOf(response))
+	text := fmt.Sprintf("%s returned %s: %s", c.config.URL, response.Status, messageOf(response))
 	if response.StatusCode == http.StatusUnauthorized || response.StatusCode == http.StatusForbidden {
 		return fmt.Errorf("%w: %s", ErrToken, text)
 	}
@@ -163,11 +163,11 @@ func (c Config) validateURL() error {
 	isHTTP := err == nil && (parsed.Scheme == "http" || parsed.Scheme == "https")
 	switch {
 	case strings.ContainsAny(c.URL, "@?#,"): // The error does not quote what may be a secret.
-		return errors.New("the source must be one URL, without a user or a query")
+		return errors.New("invalid source URL: must be a single URL without credentials or a query string")
 	case !isHTTP || parsed.Hostname() == "":
-		return fmt.Errorf("the source must be a URL that begins with http:// or https://, not %q", c.URL)
+		return fmt.Errorf("invalid source URL %q: must start with http:// or https://", c.URL)
 	case c.CAFile != "" && parsed.Scheme == "http":
-		return fmt.Errorf("a CA has no effect on the source %s: use https://", c.URL)
+		return fmt.Errorf("a CA file has no effect on plaintext source %s; use https://", c.URL)
 	}
 	return nil
 }
@@ -179,12 +179,12 @@ func (c Config) readToken() (string, error) {
 	}
 	text, err := os.ReadFile(c.TokenFile)
 	if err != nil {
-		return "", fmt.Errorf("%w: read the token for the source: %w", ErrToken, err)
+		return "", fmt.Errorf("%w: read source token: %w", ErrToken, err)
 	}
 	// An empty file is an error, because an anonymous caller may see only a part of the registry.
 	words := strings.Fields(string(text))
 	if len(words) != 1 {
-		return "", fmt.Errorf("%w: %s must contain the token for the source, and nothing else", ErrToken, c.TokenFile)
+		return "", fmt.Errorf("%w: %s must contain only the source token", ErrToken, c.TokenFile)
 	}
 	return words[0], nil
 }
@@ -196,7 +196,7 @@ func (c Config) readTLSConfig() (*tls.Config, error) {
 	}
 	pool, err := auth.OpenCAPool(c.CAFile)
 	if err != nil {
-		return nil, fmt.Errorf("read the CA of the source: %w", err)
+		return nil, fmt.Errorf("read source CA file: %w", err)
 	}
 	config.RootCAs = pool.Get()
 	return config, nil

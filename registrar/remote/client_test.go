@@ -71,13 +71,13 @@ func TestOnlyACompleteResponseCounts(t *testing.T) {
 
 func TestWrongConfigs(t *testing.T) {
 	for want, config := range map[string]Config{
-		"without a user":          {URL: "https://user:secret@consul"},
-		"one URL":                 {URL: "a:8500,b:8500"},
-		"not \"unix:///run/c\"":   {URL: "unix:///run/c"},
-		"begins with http:// or ": {URL: "consul:8500", TokenFile: "token"},
-		"has no effect":           {URL: "http://consul", CAFile: "ca.crt"},
-		"read the token":          {URL: "127.0.0.1:8500", TokenFile: "missing"},
-		"read the CA":             {URL: "consul:8501", CAFile: "missing"},
+		"without credentials":    {URL: "https://user:secret@consul"},
+		"single URL":             {URL: "a:8500,b:8500"},
+		"URL \"unix:///run/c\"":  {URL: "unix:///run/c"},
+		"start with http:// or ": {URL: "consul:8500", TokenFile: "token"},
+		"has no effect":          {URL: "http://consul", CAFile: "ca.crt"},
+		"read source token":      {URL: "127.0.0.1:8500", TokenFile: "missing"},
+		"read source CA":         {URL: "consul:8501", CAFile: "missing"},
 	} {
 		_, err := NewClient(config)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {

@@ -1,8 +1,9 @@
-// Package remote has what the sources share that read another registry over HTTP: a client, and
-// the loop that decides when to list.
+// Package remote provides the code shared by sources that read another registry over HTTP: a client
+// and the loop that decides when to list the registry.
 //
-// Only complete lists say what a registry has. A watch merely makes the next list happen sooner.
-// So a watch that loses events, hangs or is refused delays a change, but can't cause a wrong one.
+// Only a complete list is authoritative; a watch merely triggers the next list sooner. A watch that
+// drops events, hangs or is rejected can therefore delay a change, but cannot cause an incorrect
+// one.
 package remote
 
 import (
@@ -86,7 +87,7 @@ func keepWatching(ctx context.Context, from Registry, changes chan<- struct{}, l
 	for ctx.Err() == nil {
 		err := from.Watch(ctx, func() { concurrent.Notify(changes) })
 		if err != nil && ctx.Err() == nil {
-			warning.Do(func() { log.Warn("can't watch the source, so it is listed every second", "error", err) })
+			warning.Do(func() { log.Warn("failed to watch source, polling every second instead", "error", err) })
 			concurrent.Notify(changes)
 		}
 		concurrent.Sleep(ctx, retryDelay)

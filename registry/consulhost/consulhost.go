@@ -1,9 +1,9 @@
-// Package consulhost has the rules for the hosts of Consul's API, which Consul calls nodes; see
-// decision 26.
+// Package consulhost implements the rules for hosts in the Consul-compatible API; see decision 26.
+// Consul calls these hosts nodes.
 //
-// A host that has an address, metadata or checks of its own has a record: an instance of
-// [registry.HostService]. The ID of each instance on a host contains the host, because Consul's IDs
-// are only unique on one host.
+// A host with its own address, metadata or checks is stored as a record, which is an instance of
+// [registry.HostService]. Because Consul's service IDs are unique only within a host, the ID of
+// each instance includes the name of its host.
 package consulhost
 
 import (

@@ -50,7 +50,7 @@ func TestInstanceStoresOnlyTheNameOfTheFailingHostCheck(t *testing.T) {
 	if i.FailingHostCheck != "disk" {
 		t.Errorf("the failing check is %q, want disk", i.FailingHostCheck)
 	}
-	if got, want := i.Problem(), `check "disk" of its host does not pass`; got != want {
+	if got, want := i.Problem(), `host check "disk" is not passing`; got != want {
 		t.Errorf("the problem is %q, want %q", got, want)
 	}
 }

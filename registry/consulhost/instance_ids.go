@@ -70,7 +70,7 @@ func ValidateID(i *registry.Instance) error {
 
 	isRecord := i.Service == registry.HostService
 	if isRecord && i.Consul.ID != RecordConsulID {
-		reason := fmt.Sprintf("%q is reserved for the hosts of Consul's API", i.Service)
+		reason := fmt.Sprintf("%q is reserved for hosts registered through the Consul API", i.Service)
 		return &registry.InvalidError{Field: "service", Reason: reason}
 	}
 	if want := IDOf(i); i.ID != want {
@@ -94,5 +94,5 @@ func ValidateID(i *registry.Instance) error {
 }
 
 func errReservedCheck(id string) error {
-	return &registry.InvalidError{Field: "checks", Reason: fmt.Sprintf("must not have the reserved ID %.100q", id)}
+	return &registry.InvalidError{Field: "checks", Reason: fmt.Sprintf("check ID %.100q is reserved", id)}
 }

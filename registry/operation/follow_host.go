@@ -55,4 +55,6 @@ func (f FollowHost) Next(old *registry.Instance, at registry.Revision) (*registr
 	return &next, nil
 }
 
-func errFollowsFromHost() error { return invalid("operation", "follows from a change of a host") }
+func errFollowsFromHost() error {
+	return invalid("operation", "is derived from a host update and cannot be submitted directly")
+}

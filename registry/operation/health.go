@@ -60,7 +60,7 @@ func (u UpdateCheck) Target() (service, id string) { return u.Service, u.ID }
 // Validate checks the names, the result and the cause.
 func (u UpdateCheck) Validate() error {
 	if u.Check == "" || !validText(u.Check, registry.MaxConsulCheckIDBytes) {
-		return invalid("check", "must be the name of a check, not %.200q", u.Check)
+		return invalid("check", "must be a valid check name, not %.200q", u.Check)
 	}
 	if err := validateWithCause(u, u.Cause); err != nil {
 		return err

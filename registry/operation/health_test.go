@@ -198,7 +198,7 @@ func TestExpiredTTLCheckStoresAReasonAndNoText(t *testing.T) {
 	if c := next.Checks[0]; c.Reason != registry.ReasonTTLExpired || c.Output != "" {
 		t.Errorf("got the reason %q and the output %q, want ttl_expired and no output", c.Reason, c.Output)
 	}
-	if got, want := next.Problem(), `check "ttl" fails: "TTL expired: no heartbeat for 1m"`; got != want {
+	if got, want := next.Problem(), `check "ttl" is failing: "TTL expired: no heartbeat for 1m"`; got != want {
 		t.Errorf("the problem is %q, want %q", got, want)
 	}
 }

@@ -1,6 +1,6 @@
-// Package operation defines the changes to one instance that the replicated log carries. The result
-// of an operation depends only on the instance, and on the index and time of its log entry. So all
-// nodes that apply the same log get the same state.
+// Package operation defines the changes to a single instance that are recorded in the replicated
+// log. Operations are deterministic: the result depends only on the instance and on the index and
+// time of the log entry, so all nodes that apply the same log reach the same state.
 package operation
 
 import (
@@ -135,11 +135,11 @@ const maxSeenBy = 8
 // validateWithCause checks the target and the cause of an operation that the leader proposes.
 func validateWithCause(op Operation, c Cause) error {
 	if c.Since >= NumPeriodStarts {
-		return invalid("cause.since", "%d is unknown", c.Since)
+		return invalid("cause.since", "unknown value %d", c.Since)
 	}
 	invalidNode := func(node string) bool { return !validText(node, registry.MaxNameBytes) }
 	if len(c.SeenBy) > maxSeenBy || slices.ContainsFunc(c.SeenBy, invalidNode) {
-		return invalid("cause.seen_by", "must have at most %d names of nodes", maxSeenBy)
+		return invalid("cause.seen_by", "must contain at most %d valid node names", maxSeenBy)
 	}
 	return registry.ValidateNames(op.Target())
 }

@@ -15,7 +15,7 @@ type Precondition struct {
 
 func (p Precondition) validate() error {
 	if p.Match != 0 && p.Absent {
-		return invalid("if", "can't require both a modify_index and that the instance does not exist")
+		return invalid("if", "cannot match on modify_index and also require that the instance does not exist")
 	}
 	return nil
 }
@@ -23,12 +23,12 @@ func (p Precondition) validate() error {
 func (p Precondition) check(old *registry.Instance, service, id string) error {
 	switch {
 	case p.Absent && old != nil:
-		return fmt.Errorf("%w: instance %q of service %q exists, with modify_index %d",
+		return fmt.Errorf("%w: instance %q of service %q already exists with modify_index %d",
 			registry.ErrPreconditionFailed, id, service, old.ModifyIndex)
 	case p.Match != 0 && old == nil:
 		return fmt.Errorf("%w: instance %q of service %q does not exist", registry.ErrPreconditionFailed, id, service)
 	case p.Match != 0 && p.Match != old.ModifyIndex:
-		return fmt.Errorf("%w: instance %q of service %q has modify_index %d, not %d",
+		return fmt.Errorf("%w: instance %q of service %q has modify_index %d, expected %d",
 			registry.ErrPreconditionFailed, id, service, old.ModifyIndex, p.Match)
 	}
 	return nil

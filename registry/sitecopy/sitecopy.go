@@ -1,9 +1,9 @@
-// Package sitecopy has what 'muster sync cluster' and the nodes agree on about a copy from another
-// site. The nodes treat such a copy like any instance. They only show that it is one, and record
-// failovers in the history.
+// Package sitecopy defines the conventions that 'muster sync cluster' and the nodes share for
+// instances copied from another site. The nodes treat a copy like any other instance, except that
+// they display it as a copy and record failovers in the history.
 //
-// The ID of a copy names its site, because the history keeps no metadata. The replicated state depends
-// on the format of that ID, so it must not change.
+// The ID of a copy includes the name of its site, because the history does not store metadata. The
+// replicated state depends on this ID format, so the format must not change.
 //
 // This package is not a stable API.
 package sitecopy

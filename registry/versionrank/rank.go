@@ -1,6 +1,6 @@
-// Package versionrank ranks the versions of a service for those who can't follow its split: the clients
-// of DNS and of Consul's API, and the callers at another site. They use only the healthy instances
-// with the best rank.
+// Package versionrank ranks the versions of a service for clients that cannot apply a traffic
+// split: DNS clients, Consul API clients and callers at other sites. These clients are served only
+// the healthy instances with the best rank.
 //
 // This package is not a stable API.
 package versionrank

@@ -1,5 +1,5 @@
-// Package memmonitor keeps a node within the available memory.
-// It sets the limit of the Go runtime, and adapts the garbage collector.
+// Package memmonitor keeps a node's memory use within what is available to it, by setting the Go
+// runtime's memory limit and tuning the garbage collector.
 package memmonitor
 
 import (
@@ -60,7 +60,7 @@ func New(log *slog.Logger) *Monitor {
 	available := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)
 	limit, err := memlimit.Set(memlimit.WithRatio(goShare), memlimit.WithProvider(available))
 	if err != nil {
-		log.Warn("can't find out how much memory is available: set GOMEMLIMIT", "error", err)
+		log.Warn("failed to detect available memory", "error", err, "hint", "set GOMEMLIMIT")
 	}
 	return &Monitor{log: log, limit: uint64(limit), used: usedMemory}
 }
@@ -123,10 +123,10 @@ func (m *Monitor) update() {
 	log := m.log.With("used", humanize.IBytes(used), "limit", humanize.IBytes(m.limit))
 	switch {
 	case low && !wasLow:
-		log.Warn("this node has too little memory: it becomes slow and may be killed; " +
-			"give all nodes more, one after the other")
+		log.Warn("node is low on memory",
+			"hint", "it may slow down or be OOM-killed; add memory to all nodes, one at a time")
 	case wasLow && !low:
-		log.Info("this node has enough memory again")
+		log.Info("node is no longer low on memory")
 	}
 }
 
@@ -136,11 +136,11 @@ func (m *Monitor) Register(registry *prometheus.Registry) error {
 		return registry.Register(metric.Gauge(name, help, nil, value))
 	}
 	return errors.Join(
-		gauge("muster_memory_limit_bytes", "Memory that the Go runtime may use.",
+		gauge("muster_memory_limit_bytes", "Memory limit of the Go runtime, in bytes.",
 			func() float64 { return float64(m.limit) }),
-		gauge("muster_memory_used_bytes", "Memory in use at the last garbage collection.",
+		gauge("muster_memory_used_bytes", "Bytes in use at the last garbage collection.",
 			func() float64 { return float64(m.used()) }),
-		gauge("muster_memory_low", "1 if this node has too little memory.",
+		gauge("muster_memory_low", "Whether this node is low on memory (1) or not (0).",
 			func() float64 { return metric.Bool(m.low.Load()) }),
 	)
 }

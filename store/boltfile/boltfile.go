@@ -1,11 +1,11 @@
-// Package boltfile opens bbolt files that may be corrupted.
+// Package boltfile safely opens bbolt files that may be corrupted.
 //
-// bbolt has checksums only for its two meta pages. On a corrupted file, it may read past the end,
-// use up the memory, or overwrite pages that are in use. [File] checks the structure of a file
-// before bbolt uses it. [WithRecover] turns the panics and memory faults that may still occur into
+// bbolt checksums only its two meta pages. Given a corrupted file, it may read past the end of the
+// file, exhaust memory, or overwrite pages that are in use. [File] validates the file's structure
+// before bbolt uses it, and [WithRecover] converts any remaining panics and memory faults into
 // errors.
 //
-// Keys and values are not checked. The packages that write them must add their own checksums.
+// Keys and values are not validated, so callers must add their own checksums.
 //
 // This package is part of the Muster server. It is not a stable API.
 package boltfile
@@ -97,7 +97,7 @@ func WithRecover(f func() error) (err error) {
 		switch reason := recover().(type) {
 		case nil:
 		case interface{ Addr() uintptr }:
-			err = &CorruptError{"can't read a part of the file: the disk has failed, or the open file was truncated"}
+			err = &CorruptError{"part of the file is unreadable: the disk failed or the file was truncated while open"}
 		default:
 			err = &CorruptError{fmt.Sprint(reason)}
 		}

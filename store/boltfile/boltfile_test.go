@@ -114,43 +114,43 @@ func TestCheckDetectsCorruptedStructure(t *testing.T) {
 		corrupt func(p page)
 		want    string
 	}{
-		{"branch is its own child", branch, func(p page) { put(p, first+8, branch) }, "is used twice"},
-		{"child after the end", branch, func(p page) { put(p, first+8, uint64(1<<40)) }, "after the last page"},
+		{"branch is its own child", branch, func(p page) { put(p, first+8, branch) }, "is referenced twice"},
+		{"child after the end", branch, func(p page) { put(p, first+8, uint64(1<<40)) }, "past the last page"},
 		{
 			"child is the free list", branch, func(p page) { put(p, first+8, meta.freeList) },
-			"0x10 instead of branch or leaf",
+			"0x10, expected branch or leaf",
 		},
 		{"branch without children", branch, func(p page) { put(p, 10, uint16(0)) }, "has no elements"},
-		{"branch with too many children", branch, func(p page) { put(p, 10, uint16(1<<15)) }, "is misplaced"},
-		{"branch without its last child", branch, func(p page) { put(p, 10, uint16(p.count()-1)) }, "is misplaced"},
-		{"branch key after the end", branch, func(p page) { put(p, first, uint32(1<<31)) }, "is misplaced"},
+		{"branch with too many children", branch, func(p page) { put(p, 10, uint16(1<<15)) }, "invalid offset"},
+		{"branch without its last child", branch, func(p page) { put(p, 10, uint16(p.count()-1)) }, "invalid offset"},
+		{"branch key after the end", branch, func(p page) { put(p, first, uint32(1<<31)) }, "invalid offset"},
 		{"branch key too high", branch, func(p page) { copy(elements(t, p)[1].key, "~") }, "is out of order"},
 		{"branch key too low", branch, func(p page) { copy(elements(t, p)[1].key, "\x00") }, "is out of order"},
 		{"leaf key too high", leaf, func(p page) { copy(elements(t, p)[0].key, "~") }, "is out of order"},
 		{"duplicate leaf key", leaf, func(p page) { e := elements(t, p); copy(e[1].key, e[0].key) }, "is out of order"},
-		{"leaf value after the end", leaf, func(p page) { put(p, first+12, uint32(1<<31)) }, "is misplaced"},
+		{"leaf value after the end", leaf, func(p page) { put(p, first+12, uint32(1<<31)) }, "invalid offset"},
 		{
 			"leaf value too short", leaf, func(p page) {
 				put(p, first+12, uint32(number(p[first+12:])-1))
-			}, "is misplaced",
+			}, "invalid offset",
 		},
 		{"leaf value is a bucket", leaf, func(p page) { put(p, first, uint32(bucketFlag)) }, "has no valid page"},
-		{"leaf without its last element", leaf, func(p page) { put(p, 10, uint16(p.count()-1)) }, "is misplaced"},
+		{"leaf without its last element", leaf, func(p page) { put(p, 10, uint16(p.count()-1)) }, "invalid offset"},
 		{"leaf without elements", leaf, func(p page) { put(p, 10, uint16(0)) }, "has no elements"},
-		{"wrong page ID", leaf, func(p page) { put(p, 0, branch) }, "has the ID"},
-		{"too many overflow pages", leaf, func(p page) { put(p, 12, uint32(1<<20)) }, "after the last page"},
-		{"missing overflow page", large, func(p page) { put(p, 12, p.overflow()-1) }, "is misplaced"},
-		{"unused overflow pages", large, func(p page) { put(p, first+12, uint32(100)) }, "but 4 overflow pages"},
+		{"wrong page ID", leaf, func(p page) { put(p, 0, branch) }, "mismatched ID"},
+		{"too many overflow pages", leaf, func(p page) { put(p, 12, uint32(1<<20)) }, "past the last page"},
+		{"missing overflow page", large, func(p page) { put(p, 12, p.overflow()-1) }, "invalid offset"},
+		{"unused overflow pages", large, func(p page) { put(p, first+12, uint32(100)) }, "with 4 overflow pages"},
 		{
 			"bucket after the end", meta.root, func(p page) {
 				put(bucketAt(p, 1), 0, uint64(1<<40))
-			}, "after the last page",
+			}, "past the last page",
 		},
 		{"truncated bucket", meta.root, func(p page) { put(p, first+12, uint32(3)) }, "is truncated"},
 		{
 			"inline bucket without an element", meta.root, func(p page) {
 				put(inlineAt(p), 10, uint16(1))
-			}, "is misplaced",
+			}, "invalid offset",
 		},
 		{
 			"inline bucket without elements", meta.root, func(p page) {
@@ -159,7 +159,7 @@ func TestCheckDetectsCorruptedStructure(t *testing.T) {
 		},
 		{"inline bucket with unused bytes", meta.root, func(p page) {
 			put(inlineAt(p), headerSize+elementSize+12, uint32(0)) // the length of the second value
-		}, "its page has"},
+		}, "inline page is"},
 		{
 			"inline bucket of unknown kind", meta.root, func(p page) {
 				put(inlineAt(p), 8, uint16(9))
@@ -168,16 +168,16 @@ func TestCheckDetectsCorruptedStructure(t *testing.T) {
 		{"root without elements", meta.root, func(p page) { put(p, 10, uint16(0)) }, "has no elements"},
 		{
 			"free list of another kind", meta.freeList, func(p page) { put(p, 8, uint16(leafPage)) },
-			"0x2 instead of free list",
+			"0x2, expected free list",
 		},
 		{"free list too long", meta.freeList, func(p page) {
 			put(p, 10, uint16(1<<16-1))
 			put(p, first, uint64(1<<60))
-		}, "ends before"},
+		}, "free list is truncated"},
 		{"free list with a used page", meta.freeList, func(p page) { put(p, first, meta.root) }, "free list: page"},
 		{
 			"free list with a meta page", meta.freeList, func(p page) { put(p, first, uint64(1)) },
-			"page 1 is used twice",
+			"page 1 is referenced twice",
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -190,12 +190,12 @@ func TestCheckDetectsCorruptedStructure(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			corrupted := bytes.Clone(content)
 			corrupted[n*meta.pageSize+headerSize+50] ^= 1
-			requireCorrupt(t, checkFile(bytes.NewReader(corrupted), int64(len(corrupted))), "the meta page at byte")
+			requireCorrupt(t, checkFile(bytes.NewReader(corrupted), int64(len(corrupted))), "meta page at byte")
 		})
 	}
 	t.Run("truncated file", func(t *testing.T) {
 		size := int(meta.pages-1) * meta.pageSize
-		requireCorrupt(t, checkFile(bytes.NewReader(content[:size]), int64(size)), "the file is truncated")
+		requireCorrupt(t, checkFile(bytes.NewReader(content[:size]), int64(size)), "file is truncated")
 	})
 }
 
@@ -298,7 +298,7 @@ func TestWithRecover(t *testing.T) {
 			})
 		})
 	})
-	requireCorrupt(t, err, "can't read a part of the file")
+	requireCorrupt(t, err, "part of the file is unreadable")
 	requireCorrupt(t, WithRecover(func() error { panic("a panic") }), "a panic")
 	failed := errors.New("failed")
 	if err := WithRecover(func() error { return failed }); !errors.Is(err, failed) {

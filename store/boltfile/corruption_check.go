@@ -60,7 +60,7 @@ func check(file io.ReaderAt, size int64) error {
 		return err
 	}
 	if pages := uint64(size) / uint64(m.pageSize); m.pages > pages {
-		return fmt.Errorf("the file is truncated: it has %d of %d pages", pages, m.pages)
+		return fmt.Errorf("file is truncated: only %d of %d pages are present", pages, m.pages)
 	}
 	c := checker{file: file, pageSize: m.pageSize, used: make([]bool, m.pages)}
 	for id := range metaPages {
@@ -94,7 +94,7 @@ func readMeta(file io.ReaderAt) (meta, error) {
 		return meta{}, err
 	}
 	if first.pageSize != second.pageSize {
-		return meta{}, errors.New("the meta pages have different page sizes")
+		return meta{}, errors.New("meta pages have different page sizes")
 	}
 	if first.transaction > second.transaction {
 		return first, nil
@@ -125,7 +125,7 @@ func parseMeta(file io.ReaderAt, offset int) (meta, error) {
 	intact := knownFormat && checksum == hash.Sum64()
 	plausible := m.pageSize >= minPageSize && m.pages >= metaPages
 	if !intact || !plausible {
-		return meta{}, fmt.Errorf("the meta page at byte %d is corrupted", offset)
+		return meta{}, fmt.Errorf("meta page at byte %d is corrupted", offset)
 	}
 	return m, nil
 }
@@ -156,7 +156,7 @@ type element struct {
 func (p page) element(n, start int) (e element, end int, err error) {
 	at := headerSize + n*elementSize
 	if at+elementSize > len(p) {
-		return e, 0, fmt.Errorf("page %d: element %d is after the end", p.id(), n)
+		return e, 0, fmt.Errorf("page %d: element %d extends past the end of the page", p.id(), n)
 	}
 
 	var position, keySize, valueSize int
@@ -174,7 +174,7 @@ func (p page) element(n, start int) (e element, end int, err error) {
 	keyEnd := start + keySize
 	end = keyEnd + valueSize
 	if at+position != start || end > len(p) {
-		return e, 0, fmt.Errorf("page %d: the content of element %d is misplaced", p.id(), n)
+		return e, 0, fmt.Errorf("page %d: data of element %d is at an invalid offset", p.id(), n)
 	}
 	e.key = p[start:keyEnd]
 	e.value = p[keyEnd:end]
@@ -193,11 +193,11 @@ type checker struct {
 // to each other in a cycle.
 func (c *checker) use(id, count uint64) error {
 	if total := uint64(len(c.used)); id >= total || count > total-id {
-		return fmt.Errorf("%d pages from page %d are after the last page", count, id)
+		return fmt.Errorf("range of %d pages starting at page %d extends past the last page", count, id)
 	}
 	for n := id; n < id+count; n++ {
 		if c.used[n] {
-			return fmt.Errorf("page %d is used twice", n)
+			return fmt.Errorf("page %d is referenced twice", n)
 		}
 		c.used[n] = true
 	}
@@ -217,7 +217,7 @@ func (c *checker) read(id uint64) (page, error) {
 		return nil, err
 	}
 	if p.id() != id {
-		return nil, fmt.Errorf("page %d has the ID %d", id, p.id())
+		return nil, fmt.Errorf("page %d has mismatched ID %d", id, p.id())
 	}
 	if overflow := uint64(p.overflow()); overflow > 0 {
 		if err := c.use(id+1, overflow); err != nil {
@@ -240,7 +240,7 @@ func (c *checker) tree(id uint64, low, high []byte) error {
 	}
 	end, err := c.elements(p, low, high)
 	if err == nil && (end-1)/c.pageSize != int(p.overflow()) {
-		err = fmt.Errorf("page %d has %d bytes, but %d overflow pages", id, end, p.overflow())
+		err = fmt.Errorf("page %d: size of %d bytes is inconsistent with %d overflow pages", id, end, p.overflow())
 	}
 	c.buffer = p[:c.pageSize]
 	return err
@@ -252,9 +252,9 @@ func (c *checker) elements(p page, low, high []byte) (end int, err error) {
 	isBranch := p.kind() == branchPage
 	switch {
 	case !isBranch && p.kind() != leafPage:
-		return 0, fmt.Errorf("page %d has the kind %#x instead of branch or leaf", p.id(), p.kind())
+		return 0, fmt.Errorf("page %d has type %#x, expected branch or leaf", p.id(), p.kind())
 	case p.count() == 0 && !p.isEmptyLeaf():
-		return 0, fmt.Errorf("page %d has no elements, but it is not an empty leaf", p.id())
+		return 0, fmt.Errorf("page %d has no elements but is not a valid empty leaf", p.id())
 	}
 
 	end = headerSize + p.count()*elementSize
@@ -269,7 +269,7 @@ func (c *checker) elements(p page, low, high []byte) (end int, err error) {
 		tooLow := order < 0 || repeated
 		tooHigh := high != nil && bytes.Compare(e.key, high) >= 0
 		if tooLow || tooHigh {
-			return 0, fmt.Errorf("page %d: the key %q is out of order", p.id(), e.key)
+			return 0, fmt.Errorf("page %d: key %q is out of order", p.id(), e.key)
 		}
 		switch {
 		case isBranch && n > 0:
@@ -303,7 +303,7 @@ func (c *checker) bucket(e element) error {
 	}
 	end, err := c.elements(inline, nil, nil)
 	if err == nil && end != len(inline) {
-		err = fmt.Errorf("its page has %d bytes instead of %d", len(inline), end)
+		err = fmt.Errorf("inline page is %d bytes long, expected %d", len(inline), end)
 	}
 	if err != nil {
 		return fmt.Errorf("bucket %q: %w", e.key, err)
@@ -321,7 +321,7 @@ func (c *checker) freeList(id uint64) error {
 		return err
 	}
 	if p.kind() != freeListPage {
-		return fmt.Errorf("page %d has the kind %#x instead of free list", id, p.kind())
+		return fmt.Errorf("page %d has type %#x, expected free list", id, p.kind())
 	}
 
 	count := uint64(p.count())
@@ -331,7 +331,7 @@ func (c *checker) freeList(id uint64) error {
 		list = list[8:]
 	}
 	if count > uint64(len(list)/8) {
-		return fmt.Errorf("the free list has %d pages, but its page ends before", count)
+		return fmt.Errorf("free list is truncated: expected %d entries", count)
 	}
 	for n := range count {
 		if err := c.use(binary.NativeEndian.Uint64(list[n*8:]), 1); err != nil {

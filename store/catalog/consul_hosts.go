@@ -32,7 +32,7 @@ func (t *Txn) checkHosts(changes []operation.Change) error {
 	for _, c := range changes {
 		if t.conflictsOnHost(c, changes) {
 			host := consulhost.Of(c.Instance())
-			return fmt.Errorf("%w: another write has changed the host %q", registry.ErrPreconditionFailed, host)
+			return fmt.Errorf("%w: host %q was modified concurrently", registry.ErrPreconditionFailed, host)
 		}
 	}
 	return nil

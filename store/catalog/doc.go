@@ -1,20 +1,20 @@
-// Package catalog keeps the services and instances of a node in memory.
+// Package catalog is a node's in-memory store of services and instances.
 //
-//   - [State] is an immutable version of everything that is registered, with a log of its recent
-//     changes. A [Txn] applies operations and returns the next version, which shares all data that
-//     did not change.
-//   - [Catalog] holds the newest State. Readers get it without a lock, wait for an index, or
+//   - [State] is an immutable version of everything that is registered, together with a log of
+//     recent changes. A [Txn] applies operations and returns the next version, which shares all
+//     unchanged data with the previous one.
+//   - [Catalog] holds the latest State. Readers can load it without locking, wait for an index, or
 //     subscribe to changes.
 //
-// A State holds its instances encoded, and decodes them for its readers.
-// Two reads may return different pointers to equal instances.
+// A State stores instances in encoded form and decodes them on read, so two reads may return
+// distinct pointers to equal instances.
 //
-// Watchers follow the state, not a stream of events. A notified watcher reads the newest State and
-// asks it what has changed since the index that the watcher knows. A slow watcher therefore needs
-// no buffer and does not block others. Package node/watch builds the events of the HTTP API in this
-// way.
+// Watchers track the state instead of consuming an event stream. When notified, a watcher loads the
+// latest State and queries it for changes since the last index the watcher saw. A slow watcher
+// therefore requires no buffering and never blocks other watchers. Package node/watch builds the
+// HTTP API's events this way.
 //
-// This package does no I/O, reads no clock and starts no goroutine.
+// This package performs no I/O, does not read the clock and starts no goroutines.
 //
 // This package is part of the Muster server. It is not a stable API.
 package catalog

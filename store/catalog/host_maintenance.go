@@ -42,7 +42,7 @@ type HostMaintenance struct {
 // Validate returns a [registry.InvalidError] unless the state can store the host and the reason.
 func (m *HostMaintenance) Validate() error {
 	if !validHost(m.Host) {
-		const format = "must have 1 to %d printable ASCII characters in lower case, not %+.100q"
+		const format = "must be 1 to %d lowercase printable ASCII characters, not %+.100q"
 		return &registry.InvalidError{Field: "host", Reason: fmt.Sprintf(format, maxHostBytes, m.Host)}
 	}
 	return registry.Maintenance{Reason: m.Reason}.Validate()
@@ -146,7 +146,7 @@ func (t *Txn) RestoreHostMaintenance(m HostMaintenance) error {
 func (t *Txn) storeHostMaintenance(host string, next *HostMaintenance) error {
 	old := t.next.HostMaintenance(host)
 	if old == nil && t.next.hostMaintenances.Len() >= MaxHostMaintenances {
-		const format = "at most %d hosts can be in maintenance; end the maintenance of others first"
+		const format = "at most %d hosts can be in maintenance; take other hosts out of maintenance first"
 		return &registry.InvalidError{Field: "host", Reason: fmt.Sprintf(format, MaxHostMaintenances)}
 	}
 
@@ -224,7 +224,7 @@ func (t hostMaintenanceTable) Segments() iter.Seq[table.Segment] {
 func (l *Loader) AddHostMaintenance(key, value []byte) error {
 	const maxRecordBytes = 2 * (maxHostBytes + registry.MaxReasonBytes)
 	if len(value) > maxRecordBytes {
-		return fmt.Errorf("the maintenance of host %.100q is too large", key)
+		return fmt.Errorf("maintenance record for host %.100q is too large", key)
 	}
 
 	var m HostMaintenance
@@ -233,10 +233,10 @@ func (l *Loader) AddHostMaintenance(key, value []byte) error {
 		err = m.Validate()
 	}
 	if err != nil {
-		return fmt.Errorf("the maintenance of host %.100q: %w", key, err)
+		return fmt.Errorf("maintenance record for host %.100q: %w", key, err)
 	}
 	if m.Host != string(key) {
-		return fmt.Errorf("the maintenance of host %.100q is misplaced", m.Host)
+		return fmt.Errorf("maintenance record for host %.100q is stored under the wrong key", m.Host)
 	}
 	return l.txn.RestoreHostMaintenance(m)
 }

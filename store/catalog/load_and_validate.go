@@ -61,7 +61,7 @@ func checkKey(key []byte, service, id string) error {
 		return fmt.Errorf("instance %q of service %q has an invalid name", id, service)
 	}
 	if !bytes.Equal(key, appendKey(make([]byte, 0, 128), service, id)) {
-		return fmt.Errorf("instance %q of service %q is misplaced", id, service)
+		return fmt.Errorf("instance %q of service %q is stored under the wrong key", id, service)
 	}
 	return nil
 }
@@ -101,9 +101,9 @@ func (l *Loader) AddInstance(key, value []byte) error {
 func (l *Loader) AddService(key, value []byte) error {
 	switch {
 	case len(value) != serviceRecordBytes:
-		return fmt.Errorf("a service has %d bytes instead of %d", len(value), serviceRecordBytes)
+		return fmt.Errorf("service record is %d bytes long, expected %d", len(value), serviceRecordBytes)
 	case l.complete == len(l.services) || string(key) < l.services[l.complete].Name:
-		return fmt.Errorf("service %q has no instance", key)
+		return fmt.Errorf("service %q has no instances", key)
 	case string(key) != l.services[l.complete].Name:
 		return l.errMissingService()
 	}
@@ -122,13 +122,13 @@ func (l *Loader) AddService(key, value []byte) error {
 }
 
 func (l *Loader) errMissingService() error {
-	return fmt.Errorf("service %q has instances, but no record", l.services[l.complete].Name)
+	return fmt.Errorf("service %q has instances but no service record", l.services[l.complete].Name)
 }
 
 // AddMaintenance adds a record of [MaintenanceTable].
 func (l *Loader) AddMaintenance(key, value []byte) error {
 	if len(value) > maxRetainedRecordBytes {
-		return errors.New("a retained maintenance is too large")
+		return errors.New("retained maintenance record is too large")
 	}
 	m := new(RetainedMaintenance)
 	if err := codec.Decode(value, m.fields); err != nil {
@@ -142,7 +142,7 @@ func (l *Loader) AddMaintenance(key, value []byte) error {
 
 	l.retainedBytes += m.size()
 	if l.retainedBytes > memlimit.Maintenances.Bytes(memlimit.MaxInstances) {
-		return errors.New("there are too many retained maintenances")
+		return errors.New("too many retained maintenance records")
 	}
 	l.retained = append(l.retained, m)
 	return checkKey(key, m.Service, m.ID)
@@ -161,7 +161,7 @@ func (l *Loader) Finish(index uint64, instances int) (*State, error) {
 		return nil, l.errMissingService()
 	}
 	if l.instances != instances {
-		return nil, fmt.Errorf("there are %d instances instead of %d", l.instances, instances)
+		return nil, fmt.Errorf("found %d instances, expected %d", l.instances, instances)
 	}
 	l.txn.RestoreRetained(l.retained)
 	l.txn.FinishRestore(index)
@@ -214,7 +214,7 @@ func validateStored(i *registry.Instance) error {
 		return validateTime("lease.expired_at", i.Lease.ExpiredAt)
 	}
 	if i.Expired {
-		return &registry.InvalidError{Field: "expired", Reason: "needs a lease"}
+		return &registry.InvalidError{Field: "expired", Reason: "requires a lease"}
 	}
 	return nil
 }
@@ -238,7 +238,7 @@ func validateRetained(m *RetainedMaintenance) error {
 // year.
 func validateTime(field string, t registry.Time) error {
 	if year := t.Time().Year(); year < 0 || year > maxYear {
-		return &registry.InvalidError{Field: field, Reason: "must be in the years 0 to 9999"}
+		return &registry.InvalidError{Field: field, Reason: "year must be between 0 and 9999"}
 	}
 	return nil
 }

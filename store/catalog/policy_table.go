@@ -53,7 +53,7 @@ func (t *Txn) SetPolicy(index uint64, service string, p *registry.Policy) error 
 func (t *Txn) storePolicy(service string, p *registry.Policy) error {
 	old := t.Policy(service)
 	if old == nil && t.next.policies.Len() >= api.MaxPolicies {
-		reason := fmt.Sprintf("a cluster can have only %d; delete others first", api.MaxPolicies)
+		reason := fmt.Sprintf("a cluster can have at most %d policies; delete unused ones first", api.MaxPolicies)
 		return &registry.InvalidError{Field: "policy", Reason: reason}
 	}
 
@@ -102,7 +102,7 @@ func (t policyTable) Segments() iter.Seq[table.Segment] {
 func (l *Loader) AddPolicy(key, value []byte) error {
 	const maxRecordBytes = 10 * registry.MaxPolicyBytes // with the access rules and the rollouts
 	if len(value) > maxRecordBytes {
-		return fmt.Errorf("the policy of %q is too large", key)
+		return fmt.Errorf("policy for %q is too large", key)
 	}
 
 	p := new(registry.Policy)
@@ -111,10 +111,10 @@ func (l *Loader) AddPolicy(key, value []byte) error {
 		err = validateStoredPolicy(p)
 	}
 	if err != nil {
-		return fmt.Errorf("the policy of %q: %w", key, err)
+		return fmt.Errorf("policy for %q: %w", key, err)
 	}
 	if p.Service != string(key) {
-		return fmt.Errorf("the policy of %q is misplaced", p.Service)
+		return fmt.Errorf("policy for %q is stored under the wrong key", p.Service)
 	}
 	return l.txn.storePolicy(p.Service, p)
 }

@@ -78,7 +78,7 @@ func (s *State) Instance(service, id string) (*registry.Instance, error) {
 	}
 	i := found.Get(id)
 	if i == nil {
-		return nil, fmt.Errorf("%w: %q of service %q", registry.ErrInstanceNotFound, id, service)
+		return nil, fmt.Errorf("%w: %q in service %q", registry.ErrInstanceNotFound, id, service)
 	}
 	return i, nil
 }

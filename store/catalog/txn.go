@@ -123,7 +123,7 @@ func ValidateTargets(ops []operation.Operation) error {
 		service, id := op.Target()
 		key := target{service: service, id: id}
 		if earlier, ok := first[key]; ok {
-			const format = "must have different targets, but operation %d changes instance %q of service %q too"
+			const format = "duplicate target: operation %d also modifies instance %q of service %q"
 			reason := fmt.Sprintf(format, earlier, id, service)
 			return operation.ErrorAt(n, ops, &registry.InvalidError{Field: "operations", Reason: reason})
 		}

@@ -1,9 +1,10 @@
-// Package checkpoint keeps a recent state of a node in a bbolt file, with a bucket for each table.
+// Package checkpoint persists a recent copy of a node's state in a bbolt file, with one bucket per
+// table.
 //
-// The Raft log is the source of truth. A checkpoint is written in the background and may be older,
-// so that a node does not have to replay the whole log when it starts. It holds exactly one state:
-// an interrupted save leaves the previous one, and checksums, a count and a hash reveal any
-// corruption.
+// A checkpoint saves the node from replaying the entire Raft log at startup. It is written in the
+// background and may lag behind the log, which remains the source of truth. The file always holds
+// exactly one state: an interrupted save leaves the previous state intact. Corruption is detected
+// using checksums, a record count and a hash.
 //
 // This package is part of the Muster server. It is not a stable API.
 package checkpoint
@@ -85,7 +86,7 @@ func Open(path string) (*File, error) {
 	}
 	if err != nil {
 		c.file.RemoveIfCreated()
-		return nil, fmt.Errorf("open the checkpoint %s: %w", path, errors.Join(err, c.release()))
+		return nil, fmt.Errorf("open checkpoint %s: %w", path, errors.Join(err, c.release()))
 	}
 	return c, nil
 }
@@ -119,7 +120,7 @@ func (c *File) Created() bool { return c.file.Created() }
 // Close closes the file.
 func (c *File) Close() error {
 	if err := c.release(); err != nil {
-		return fmt.Errorf("close the checkpoint %s: %w", c.path, err)
+		return fmt.Errorf("close checkpoint %s: %w", c.path, err)
 	}
 	return nil
 }
@@ -152,7 +153,7 @@ func (c *File) Load(more ...store.Table) (store.State, error) {
 		})
 	}
 	if err != nil {
-		return store.State{}, fmt.Errorf("load the checkpoint %s: %w", c.path, err)
+		return store.State{}, fmt.Errorf("load checkpoint %s: %w", c.path, err)
 	}
 
 	c.saved = describe(s)
@@ -168,7 +169,7 @@ func (c *File) Load(more ...store.Table) (store.State, error) {
 // with the previous one. Sometimes Save also compacts the file, which takes longer.
 func (c *File) Save(s store.State) error {
 	if err := c.save(s); err != nil {
-		return fmt.Errorf("save the checkpoint %s: %w", c.path, err)
+		return fmt.Errorf("save checkpoint %s: %w", c.path, err)
 	}
 	return nil
 }
@@ -178,9 +179,9 @@ func (c *File) save(s store.State) error {
 	case c.failed != nil:
 		return c.failed
 	case c.saved == nil:
-		return errors.New("the checkpoint was not loaded")
+		return errors.New("checkpoint has not been loaded")
 	case s.Registry.Index() != s.Index:
-		return fmt.Errorf("the state has index %d, but its registry has index %d", s.Index, s.Registry.Index())
+		return fmt.Errorf("state index %d does not match registry index %d", s.Index, s.Registry.Index())
 	}
 	header, err := encodeHeader(s)
 	if err != nil {

@@ -127,7 +127,7 @@ func TestOpenFails(t *testing.T) {
 		{filepath.Join(dir, "missing", "checkpoint.db"), "no such file or directory", os.ErrNotExist},
 		{filepath.Join(file, "checkpoint.db"), "not a directory", nil},
 		{dir, "is a directory", nil},
-		{text, "the meta page at byte 0 is corrupted", ErrCorrupt},
+		{text, "meta page at byte 0 is corrupted", ErrCorrupt},
 		{used, "in use by another process", boltfile.ErrInUse},
 	} {
 		_, err := Open(test.path)
@@ -142,10 +142,10 @@ func TestSaveRejectsMisuse(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := newState(7)
-	requireError(t, c.Save(s), nil, path, "was not loaded")
+	requireError(t, c.Save(s), nil, path, "has not been loaded")
 	mustLoad(t, c)
 	s.Index++
-	requireError(t, c.Save(s), nil, path, "the state has index 8, but its registry has index 7")
+	requireError(t, c.Save(s), nil, path, "state index 8 does not match registry index 7")
 	if err := errors.Join(c.Close(), c.Close()); err != nil {
 		t.Error(err)
 	}
@@ -918,7 +918,7 @@ func TestFileTruncatedWhileOpenIsDetected(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := c.Load()
-	requireError(t, err, ErrCorrupt, path, "can't read a part of the file")
+	requireError(t, err, ErrCorrupt, path, "part of the file is unreadable")
 }
 
 // In most of these cases, the checksums of all values are right.
@@ -957,24 +957,24 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 		change change
 		want   string
 	}{
-		"instance missing":        {"instances", remove(key), "there are 29 instances"},
-		"additional instance":     {"instances", set(otherKey, instances["other"]), "there are 31 instances"},
-		"changed instance":        {"instances", set(key, instances["changed"]), "the state hash"},
-		"instance misplaced":      {"instances", set(key, instances["other"]), `"service-00001" is misplaced`},
+		"instance missing":        {"instances", remove(key), "found 29 instances"},
+		"additional instance":     {"instances", set(otherKey, instances["other"]), "found 31 instances"},
+		"changed instance":        {"instances", set(key, instances["changed"]), "state hash"},
+		"instance misplaced":      {"instances", set(key, instances["other"]), `"service-00001" is stored under`},
 		"instance flipped":        {"instances", flip(key), "checksum"},
-		"service missing":         {"services", remove([]byte("service-00001")), "but no record"},
-		"changed service":         {"services", set([]byte("service-00001"), make([]byte, 16)), "the state hash"},
+		"service missing":         {"services", remove([]byte("service-00001")), "no service record"},
+		"changed service":         {"services", set([]byte("service-00001"), make([]byte, 16)), "state hash"},
 		"service flipped":         {"services", flip([]byte("service-00001")), "checksum"},
-		"service without number":  {"services", set([]byte("service-00001"), []byte("index")), "5 bytes instead of 16"},
+		"service without number":  {"services", set([]byte("service-00001"), []byte("index")), "is 5 bytes long"},
 		"restore meta missing":    {"restore", remove([]byte("last")), ""},
 		"restore meta flipped":    {"restore", flip([]byte("last")), "checksum"},
-		"chunk missing":           {"restore", remove([]byte("staged/0000/b")), "belongs to no restore"},
-		"last chunk missing":      {"restore", remove([]byte("staged/0001/b")), "the state hash"},
+		"chunk missing":           {"restore", remove([]byte("staged/0000/b")), "does not belong to any restore"},
+		"last chunk missing":      {"restore", remove([]byte("staged/0001/b")), "state hash"},
 		"chunk flipped":           {"restore", flip([]byte("staged/0001/b")), "checksum"},
-		"record missing":          {"idempotency", remove(numberKey(1)), "the state hash"},
+		"record missing":          {"idempotency", remove(numberKey(1)), "state hash"},
 		"record flipped":          {"idempotency", flip(numberKey(1)), "checksum"},
-		"record without a number": {"idempotency", set([]byte("next"), nil), "has no number"},
-		"transition missing":      {"history", remove(numberKey(0)), "the state hash"},
+		"record without a number": {"idempotency", set([]byte("next"), nil), "sequence number"},
+		"transition missing":      {"history", remove(numberKey(0)), "state hash"},
 		"transition flipped":      {"history", flip(numberKey(0)), "checksum"},
 		"header missing":          {headerBucket, remove([]byte(headerKey)), "header"},
 		"header flipped":          {headerBucket, flip([]byte(headerKey)), "header"},
@@ -1001,7 +1001,7 @@ func TestLoadDetectsWrongRecords(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err := c.Load()
-			requireError(t, err, ErrCorrupt, "the bucket")
+			requireError(t, err, ErrCorrupt, "bucket")
 		})
 	}
 }
@@ -1033,7 +1033,7 @@ func TestLoadNewerFormat(t *testing.T) {
 
 	replaceHeader(map[string]any{"format": format + 2, "min_reader": format + 1})
 	_, err := c.Load()
-	requireError(t, err, ErrNewerFormat, path, "reads format 2, and this one reads format 1: use a newer muster")
+	requireError(t, err, ErrNewerFormat, path, "requires format 2, but this binary only supports format 1")
 }
 
 // All later versions must be able to read the header.

@@ -38,8 +38,8 @@ func decodeHeader(value []byte) (h header, err error) {
 		return h, fmt.Errorf("%w: header: %w", ErrCorrupt, err)
 	}
 	if h.MinReader > format {
-		return h, fmt.Errorf("%w: it needs a muster that reads format %d, and this one reads format %d: "+
-			"use a newer muster", ErrNewerFormat, h.MinReader, format)
+		return h, fmt.Errorf("%w: file requires format %d, but this binary only supports format %d; upgrade Muster",
+			ErrNewerFormat, h.MinReader, format)
 	}
 	return h, nil
 }
@@ -49,7 +49,7 @@ func decodeHeader(value []byte) (h header, err error) {
 func load(tx *bbolt.Tx, empty store.State) (s store.State, headerValue []byte, err error) {
 	meta := tx.Bucket([]byte(headerBucket))
 	if meta == nil {
-		return s, nil, fmt.Errorf("%w: the bucket %q is missing", ErrCorrupt, headerBucket)
+		return s, nil, fmt.Errorf("%w: bucket %q is missing", ErrCorrupt, headerBucket)
 	}
 	headerValue = bytes.Clone(meta.Get([]byte(headerKey)))
 	h, err := decodeHeader(headerValue)
@@ -64,7 +64,7 @@ func load(tx *bbolt.Tx, empty store.State) (s store.State, headerValue []byte, e
 		if bucket == nil {
 			// A missing bucket is not yet an error, because the table may be newer than the file.
 			// If records were lost, the hash reveals it, and the error then names the bucket.
-			corrupt = fmt.Errorf("%w: the bucket %q is missing", corrupt, t.Name)
+			corrupt = fmt.Errorf("%w: bucket %q is missing", corrupt, t.Name)
 			continue
 		}
 		err := bucket.ForEach(func(key, stored []byte) error {

@@ -31,12 +31,12 @@ func AppendChecksummed(b, payload []byte) []byte {
 // a part of b.
 func VerifyChecksum(b []byte) ([]byte, error) {
 	if len(b) < crc32.Size {
-		return nil, fmt.Errorf("%w: %d bytes are too few for a checksum", ErrCorrupt, len(b))
+		return nil, fmt.Errorf("%w: too short to contain a checksum (%d bytes)", ErrCorrupt, len(b))
 	}
 	payload := b[crc32.Size:]
 	want := binary.LittleEndian.Uint32(b)
 	if got := Checksum(payload); got != want {
-		return nil, fmt.Errorf("%w: the checksum is %08x, but the payload has %08x", ErrCorrupt, want, got)
+		return nil, fmt.Errorf("%w: checksum mismatch: stored %08x, computed %08x", ErrCorrupt, want, got)
 	}
 	return payload, nil
 }
@@ -81,7 +81,7 @@ func NewWriter(w io.Writer, limit int) *Writer { return &Writer{w: w, limit: lim
 // Append writes one record. After [ErrTooLarge], nothing was written.
 func (w *Writer) Append(payload []byte) error {
 	if len(payload) > w.limit {
-		return fmt.Errorf("%w: %d bytes, the limit is %d", ErrTooLarge, len(payload), w.limit)
+		return fmt.Errorf("%w: %d bytes exceeds the limit of %d", ErrTooLarge, len(payload), w.limit)
 	}
 	length := binary.LittleEndian.AppendUint32(w.frame[:0], uint32(len(payload)))
 	w.frame = binary.LittleEndian.AppendUint32(length, Checksum(length, payload))
@@ -110,27 +110,27 @@ func (r *Reader) Next() ([]byte, error) {
 	var header [headerSize]byte
 	switch _, err := io.ReadFull(r.r, header[:]); {
 	case errors.Is(err, io.ErrUnexpectedEOF):
-		return nil, fmt.Errorf("%w: the record at byte %d is cut off", ErrCorrupt, r.offset)
+		return nil, fmt.Errorf("%w: truncated at byte %d", ErrCorrupt, r.offset)
 	case err != nil:
 		return nil, err
 	}
 	length := binary.LittleEndian.Uint32(header[:])
 	want := binary.LittleEndian.Uint32(header[lengthSize:])
 	if int64(length) > int64(r.limit) {
-		return nil, fmt.Errorf("%w: the record at byte %d has %d bytes, the limit is %d",
+		return nil, fmt.Errorf("%w: record at byte %d is %d bytes long, exceeding the limit of %d",
 			ErrCorrupt, r.offset, length, r.limit)
 	}
 
 	r.payload.Reset()
 	switch n, err := io.CopyN(&r.payload, r.r, int64(length)); {
 	case errors.Is(err, io.EOF):
-		return nil, fmt.Errorf("%w: the record at byte %d is cut off after %d of %d bytes",
+		return nil, fmt.Errorf("%w: record at byte %d is truncated after %d of %d bytes",
 			ErrCorrupt, r.offset, n, length)
 	case err != nil:
 		return nil, err
 	}
 	if got := Checksum(header[:lengthSize], r.payload.Bytes()); got != want {
-		return nil, fmt.Errorf("%w: the record at byte %d has checksum %08x instead of %08x",
+		return nil, fmt.Errorf("%w: checksum mismatch at byte %d: computed %08x, stored %08x",
 			ErrCorrupt, r.offset, got, want)
 	}
 	r.offset += headerSize + int64(length)

@@ -121,7 +121,7 @@ func (c *Coder) next() {
 	}
 	number, wireType, n := protowire.ConsumeTag(c.in[at.end:at.limit])
 	if n < 0 {
-		c.fail(fmt.Errorf("byte %d: the start of a field is %s", at.end, describe(n)))
+		c.fail(fmt.Errorf("byte %d: field tag is %s", at.end, describe(n)))
 		return
 	}
 
@@ -136,7 +136,7 @@ func (c *Coder) next() {
 		n = protowire.ConsumeFieldValue(number, wireType, rest)
 	}
 	if n < 0 {
-		c.fail(fmt.Errorf("byte %d: the value of field %d is %s", start, number, describe(n)))
+		c.fail(fmt.Errorf("byte %d: value of field %d is %s", start, number, describe(n)))
 		return
 	}
 
@@ -152,7 +152,7 @@ func (c *Coder) next() {
 // describe explains a negative length from protowire.
 func describe(n int) string {
 	if errors.Is(protowire.ParseError(n), io.ErrUnexpectedEOF) {
-		return "cut off"
+		return "truncated"
 	}
 	return "malformed"
 }
@@ -178,7 +178,7 @@ func (c *Coder) reads(number protowire.Number, name string, wireType protowire.T
 
 func (c *Coder) checkType(name string, wireType protowire.Type) bool {
 	if c.at.wireType != wireType {
-		c.failField(name, "the value has wire type %d instead of %d", c.at.wireType, wireType)
+		c.failField(name, "got wire type %d, expected %d", c.at.wireType, wireType)
 	}
 	return c.err == nil
 }

@@ -1,10 +1,10 @@
-// Package codec encodes instances and operations, and has the [Coder] with which the tables encode
-// their other records.
+// Package codec encodes instances and operations. It also provides [Coder], which the state tables
+// use to encode their other records.
 //
-// The encoding of a record is canonical: equal records have equal bytes, whatever the order of
-// their maps. So the bytes can be compared and hashed. [Digest] identifies the document that a
-// client registered, and [Hash] the whole state of a node.
+// The encoding is canonical: equal records encode to identical bytes regardless of map order, so
+// encoded records can be compared and hashed. [Digest] identifies the document that a client
+// registered, and [Hash] identifies a node's entire state.
 //
-// The log, the checkpoint, snapshots and calls between nodes all contain these records, with
-// checksums: see [AppendChecksummed] and [Writer].
+// The log, checkpoints, snapshots and RPCs between nodes all carry these records, protected by
+// checksums; see [AppendChecksummed] and [Writer].
 package codec

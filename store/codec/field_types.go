@@ -23,7 +23,7 @@ func Number[T ~int | ~int64 | ~uint64 | ~uint8](c *Coder, number protowire.Numbe
 // Enum describes a field with a number that must be below a limit.
 func Enum[T ~uint8 | ~uint64](c *Coder, number protowire.Number, name string, n *T, limit T) {
 	if c.reads(number, name, protowire.VarintType) && c.at.varint >= uint64(limit) {
-		c.failField(name, "the value %d is unknown", c.at.varint)
+		c.failField(name, "unknown value %d", c.at.varint)
 	}
 	Number(c, number, name, n)
 }
@@ -83,7 +83,7 @@ func Array(c *Coder, number protowire.Number, name string, b []byte) {
 		writeBytes(c, number, b)
 	case c.reads(number, name, protowire.BytesType):
 		if len(c.value()) != len(b) {
-			c.failField(name, "the value has %d bytes instead of %d", len(c.value()), len(b))
+			c.failField(name, "value is %d bytes long, expected %d", len(c.value()), len(b))
 		}
 		copy(b, c.value())
 		c.next()
@@ -139,7 +139,7 @@ func List[T any](c *Coder, number protowire.Number, name string, list *[]T, fiel
 	for c.reads(number, name, protowire.BytesType) {
 		c.elements++
 		if c.elements > maxElements {
-			c.failField(name, "the record has more than %d elements", maxElements)
+			c.failField(name, "record has more than %d elements", maxElements)
 			return
 		}
 		*list = append(*list, *new(T))

@@ -173,30 +173,30 @@ func TestDecodeInstanceErrorNamesField(t *testing.T) {
 		bytes []byte
 		want  string
 	}{
-		{"a field that is cut off", []byte{1<<3 | 2, 5, 'a'}, "byte 1: the value of field 1 is cut off"},
-		{"a number that is cut off", []byte{4<<3 | 0, 0x80}, "byte 1: the value of field 4 is cut off"},
+		{"a field that is cut off", []byte{1<<3 | 2, 5, 'a'}, "byte 1: value of field 1 is truncated"},
+		{"a number that is cut off", []byte{4<<3 | 0, 0x80}, "byte 1: value of field 4 is truncated"},
 		{"a number that is too long", append([]byte{4<<3 | 0}, bytes.Repeat([]byte{0xff}, 11)...),
-			"byte 1: the value of field 4 is malformed"},
-		{"no field at all", []byte{0}, "byte 0: the start of a field is malformed"},
+			"byte 1: value of field 4 is malformed"},
+		{"no field at all", []byte{0}, "byte 0: field tag is malformed"},
 		{
 			"a number where a string belongs", []byte{1<<3 | 0, 5},
-			"service: byte 1: the value has wire type 0 instead of 2",
+			"service: byte 1: got wire type 0, expected 2",
 		},
 		{
 			"a string where a number belongs", []byte{1<<3 | 2, 0, 4<<3 | 2, 0},
-			"port: byte 4: the value has wire type 2 instead of 0",
+			"port: byte 4: got wire type 2, expected 0",
 		},
 		{
 			"a number where a message belongs", []byte{9<<3 | 0, 5},
-			"lease: byte 1: the value has wire type 0 instead of 2",
+			"lease: byte 1: got wire type 0, expected 2",
 		},
 		{
 			"a string where a bool belongs, inside a check", append(check(), check(14<<3|2, 0)...),
-			"checks: tls: byte 6: the value",
+			"checks: tls: byte 6: got wire type",
 		},
 		{
 			"a pair that is cut off", []byte{8<<3 | 2, 3, 1<<3 | 2, 5, 'a'},
-			"metadata: byte 3: the value of field 1 is cut off",
+			"metadata: byte 3: value of field 1 is truncated",
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {

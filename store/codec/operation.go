@@ -24,11 +24,11 @@ func OperationFields(c *Coder, op *operation.Operation) {
 	case !c.decoding && len(c.out) == start:
 		panic(fmt.Sprintf("codec: unknown operation %T", *op))
 	case c.at.number != 0 && *op != nil:
-		c.fail(fmt.Errorf("byte %d: there is a second operation", c.at.start))
+		c.fail(fmt.Errorf("byte %d: unexpected second operation", c.at.start))
 	case c.at.number != 0:
-		c.fail(fmt.Errorf("byte %d: the operation has the unknown kind %d", c.at.start, c.at.number))
+		c.fail(fmt.Errorf("byte %d: unknown operation kind %d", c.at.start, c.at.number))
 	case *op == nil:
-		c.fail(errors.New("there is no operation"))
+		c.fail(errors.New("missing operation"))
 	}
 }
 
@@ -153,7 +153,7 @@ func (c Client) Validate() error {
 	for _, text := range [...]string{c.Address, c.UserAgent, c.Name, c.TokenID} {
 		isPlainText := utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
 		if len(text) > maxClientBytes || !isPlainText {
-			reason := fmt.Sprintf("must have strings of at most %d bytes, in UTF-8 and without control characters",
+			reason := fmt.Sprintf("strings must be valid UTF-8 of at most %d bytes, without control characters",
 				maxClientBytes)
 			return &registry.InvalidError{Field: "by", Reason: reason}
 		}

@@ -98,14 +98,14 @@ func TestDecodeOperationRejectsUnknownKinds(t *testing.T) {
 		bytes []byte
 		want  string
 	}{
-		{"nothing", nil, "there is no operation"},
-		{"a kind of a later version", []byte{15<<3 | 2, 0}, "byte 2: the operation has the unknown kind 15"},
-		{"two", []byte{2<<3 | 2, 0, 4<<3 | 2, 0}, "there is a second operation"},
-		{"two in the other order", []byte{4<<3 | 2, 0, 2<<3 | 2, 0}, "there is a second operation"},
-		{"one that is cut off", []byte{2<<3 | 2, 9, 1<<3 | 2}, "byte 1: the value of field 2 is cut off"},
+		{"nothing", nil, "missing operation"},
+		{"a kind of a later version", []byte{15<<3 | 2, 0}, "byte 2: unknown operation kind 15"},
+		{"two", []byte{2<<3 | 2, 0, 4<<3 | 2, 0}, "unexpected second operation"},
+		{"two in the other order", []byte{4<<3 | 2, 0, 2<<3 | 2, 0}, "unexpected second operation"},
+		{"one that is cut off", []byte{2<<3 | 2, 9, 1<<3 | 2}, "byte 1: value of field 2 is truncated"},
 		{
 			"one with a number for a name", []byte{2<<3 | 2, 2, 1 << 3, 1},
-			"operation: service: byte 3: the value has wire type 0",
+			"operation: service: byte 3: got wire type 0",
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {

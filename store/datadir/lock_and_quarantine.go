@@ -1,5 +1,5 @@
-// Package datadir manages the data directory of a node: its lock, and the quarantine for files that
-// can't be used.
+// Package datadir manages a node's data directory. It locks the directory and quarantines unusable
+// files.
 //
 // This package is part of the Muster server. It is not a stable API.
 package datadir
@@ -18,7 +18,7 @@ import (
 )
 
 // ErrInUse means that another process uses the directory.
-var ErrInUse = errors.New("in use by another muster")
+var ErrInUse = errors.New("in use by another muster process")
 
 const (
 	lockName       = "lock" // holds the ID of the process that has locked it, until that closes it
@@ -41,7 +41,7 @@ type Dir struct {
 // process has locked it. The lock ends with the process.
 func Open(path string) (*Dir, error) {
 	if err := os.MkdirAll(path, 0o700); err != nil {
-		return nil, fmt.Errorf("create the data directory: %w", err)
+		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	if _, err := os.ReadDir(path); err != nil {
 		return nil, accessError(err)
@@ -63,9 +63,9 @@ func (d *Dir) acquire() error {
 	case errors.Is(err, unix.EWOULDBLOCK):
 		holder := ""
 		if pid, err := io.ReadAll(io.LimitReader(lock, maxPIDBytes)); err == nil && len(pid) > 0 {
-			holder = fmt.Sprintf(" (process %s)", strings.TrimSpace(string(pid)))
+			holder = fmt.Sprintf(" (PID %s)", strings.TrimSpace(string(pid)))
 		}
-		return fmt.Errorf("the data directory %s is %w%s: stop that process, or choose another directory",
+		return fmt.Errorf("data directory %s is %w%s; stop that process or use a different directory",
 			path, ErrInUse, holder)
 	case err != nil:
 		return accessError(&fs.PathError{Op: "lock", Path: lock.Name(), Err: err})
@@ -86,7 +86,7 @@ func (d *Dir) acquire() error {
 }
 
 func accessError(err error) error {
-	return fmt.Errorf("access the data directory: %w; muster runs as user %d and needs to read and write there",
+	return fmt.Errorf("access data directory: %w; muster is running as user %d and requires read and write access",
 		err, os.Geteuid())
 }
 
@@ -124,11 +124,11 @@ func (d *Dir) Close() error {
 func Quarantine(dir, path string) (moved string, err error) {
 	quarantine := filepath.Join(dir, quarantineName)
 	if err := os.MkdirAll(quarantine, 0o700); err != nil {
-		return "", fmt.Errorf("create the quarantine: %w", err)
+		return "", fmt.Errorf("create quarantine directory: %w", err)
 	}
 	moved = filepath.Join(quarantine, filepath.Base(path)+"-"+time.Now().UTC().Format("20060102T150405.000000000Z"))
 	if err := os.Rename(path, moved); err != nil {
-		return "", fmt.Errorf("move to the quarantine: %w", err)
+		return "", fmt.Errorf("move file to quarantine: %w", err)
 	}
 	return moved, errors.Join(Sync(quarantine), Sync(filepath.Dir(path)), Sync(dir))
 }

@@ -58,8 +58,8 @@ func BecomeOwner(path string) error {
 	_ = syscall.Setegid(group)
 	privateToOtherUser := lock.Uid != 0 && lock.Mode&unix.S_IWGRP == 0
 	if privateToOtherUser || hasLinks(path) {
-		return fmt.Errorf("continue as the owner of the files in %s: %w; "+
-			"start muster as user %d, or with the capability CAP_SETUID", path, err, owner.Uid)
+		return fmt.Errorf("switch to the user that owns %s: %w; "+
+			"run muster as user %d or with the CAP_SETUID capability", path, err, owner.Uid)
 	}
 	return nil
 }

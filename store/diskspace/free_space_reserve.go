@@ -1,8 +1,8 @@
-// Package diskspace monitors the free space on the disk of the data directory.
+// Package diskspace monitors free space on the disk that holds the data directory.
 //
-// A node whose disk is full can't write its Raft log and must end. So a part of the disk is
-// reserved: when less is free, the node rejects new writes and gives up leadership, but can still
-// store what other nodes replicate to it.
+// A node with a full disk cannot write its Raft log and must exit. To prevent this, some space is
+// held in reserve. When free space drops below the reserve, the node rejects new writes and gives
+// up leadership, but can still store entries replicated from other nodes.
 //
 // This package is part of the Muster server. It is not a stable API.
 package diskspace
@@ -74,7 +74,7 @@ func (m *Monitor) Run(ctx context.Context) {
 	for concurrent.SleepAligned(ctx, interval) {
 		err := m.update()
 		if err != nil && !failing {
-			m.logger.Error("can't measure the free disk space", "error", err)
+			m.logger.Error("failed to measure free disk space", "error", err)
 		}
 		failing = err != nil
 	}
@@ -98,9 +98,9 @@ func (m *Monitor) update() error {
 	logger := m.logger.With("directory", m.dir, "free", mebibytes(free), "reserve", mebibytes(u.Reserve))
 	switch {
 	case u.Low && !wasLow:
-		logger.Error("the disk is nearly full: this node rejects new writes and gives up leadership")
+		logger.Error("disk is nearly full, rejecting new writes and giving up leadership")
 	case wasLow && !u.Low:
-		logger.Info("the disk has space again: this node accepts writes")
+		logger.Info("disk space recovered, accepting writes again")
 	}
 	return nil
 }
@@ -114,8 +114,8 @@ func (m *Monitor) Err() error {
 	if !u.Low {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has %s free of %s, and %s are reserved (--disk-reserve); "+
-		"free some space or enlarge the disk, and writes continue", fault.ErrDiskFull,
+	return fmt.Errorf("%w: %s has only %s of %s free, but the disk-reserve setting requires %s; "+
+		"free up space or enlarge the disk to resume writes", fault.ErrDiskFull,
 		m.dir, mebibytes(u.Free), mebibytes(u.Total), mebibytes(u.Reserve))
 }
 
@@ -126,7 +126,7 @@ func mebibytes(n uint64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<
 func Measure(dir string) (free, total uint64, err error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
-		return 0, 0, fmt.Errorf("measure the free space at %s: %w", dir, err)
+		return 0, 0, fmt.Errorf("measure free space at %s: %w", dir, err)
 	}
 	return s.Bavail * uint64(s.Bsize), s.Blocks * uint64(s.Bsize), nil
 }

@@ -85,7 +85,7 @@ func TestDiskIsFullBelowTheReserve(t *testing.T) {
 			}
 		}
 		d.requireLogged(t, "nearly full", 2)
-		d.requireLogged(t, "has space again", 2)
+		d.requireLogged(t, "disk space recovered", 2)
 	})
 }
 
@@ -95,7 +95,7 @@ func TestFullDiskIsKnownAtOnce(t *testing.T) {
 		if !errors.Is(err, fault.ErrDiskFull) || fault.IsUnknown(err) {
 			t.Fatal(err)
 		}
-		for _, text := range []string{"/data", "79.0 MiB free", "80.0 MiB", "--disk-reserve", "free some space"} {
+		for _, text := range []string{"/data", "only 79.0 MiB", "80.0 MiB", "disk-reserve", "free up space"} {
 			if !strings.Contains(err.Error(), text) {
 				t.Errorf("%q lacks %q", err, text)
 			}

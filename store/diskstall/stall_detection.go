@@ -1,5 +1,5 @@
-// Package diskstall notices writes to the disk that do not finish.
-// A network volume or a failing disk can block a sync forever, without an error.
+// Package diskstall detects stalled disk writes. A network volume or a failing disk can block a
+// sync indefinitely without returning an error.
 //
 // This package is part of the Muster server. It is not a stable API.
 package diskstall
@@ -24,7 +24,7 @@ const (
 
 // ErrStalled means that a write has not finished within the limit.
 // It is wrapped with the name of the file.
-var ErrStalled = errors.New("the disk is stalled")
+var ErrStalled = errors.New("disk is stalled")
 
 // Monitor watches the writes of a node. Its methods are safe for concurrent use.
 // A nil Monitor watches nothing.
@@ -66,14 +66,14 @@ func (m *Monitor) Begin(path string, bytes int64) (end func()) {
 	start := time.Now()
 	limit := m.limit * time.Duration(1+bytes/PieceBytes)
 	timer := time.AfterFunc(limit, func() {
-		if m.add(w, fmt.Errorf("%w: a write to %s has not finished within %s", ErrStalled, path, limit)) {
-			m.logger.Error("the disk is stalled: this node is not ready until the write has finished",
+		if m.add(w, fmt.Errorf("%w: write to %s did not complete within %s", ErrStalled, path, limit)) {
+			m.logger.Error("disk is stalled, node is not ready until the write completes",
 				"file", path, "limit", limit)
 		}
 	})
 	return func() {
 		if !timer.Stop() && m.remove(w) {
-			m.logger.Info("a stalled write has finished", "file", path, "took", time.Since(start).Round(time.Second))
+			m.logger.Info("stalled disk write completed", "file", path, "took", time.Since(start).Round(time.Second))
 		}
 	}
 }

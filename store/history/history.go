@@ -1,11 +1,12 @@
-// Package history records what has happened to the services and to the cluster. There is one type
-// of [Record] for each kind of event. [History] is the table of records in the replicated state. An
-// [Index] adds to it, keeps it within its limits, and serves queries.
+// Package history records events that affect services and the cluster. Each kind of event has its
+// own [Record] type. [History] is the table of records in the replicated state. An [Index] appends
+// to the table, enforces its retention limits and serves queries.
 //
-// Records hold facts: codes, names and figures. They hold no message, because the nodes compare the
-// hashes of their states, and a node of the next release must arrive at the same bytes. Package
-// node/timeline turns records into messages when they are read. The only free text is what comes from
-// outside, such as the output of a check, and nothing may parse it.
+// Records contain only structured data such as codes, names and numbers. They do not contain
+// messages, because nodes compare state hashes and nodes running different releases must produce
+// identical bytes. Package node/timeline renders records as messages at read time. The only
+// free-form text comes from external sources, such as health check output, and must never be
+// parsed.
 //
 // This package is part of the Muster server. It is not a stable API.
 package history
@@ -186,14 +187,14 @@ func decodeRecord(b []byte) (r Record, err error) {
 		return nil, err
 	}
 	if r == nil {
-		return nil, fmt.Errorf("%w: the type of the record is unknown", codec.ErrCorrupt)
+		return nil, fmt.Errorf("%w: unknown record type", codec.ErrCorrupt)
 	}
 	*r.Head() = header
 
 	_, isAboutCluster := r.(*ClusterChange)
 	lacksService := header.Service == ""
 	if lacksService != isAboutCluster || !r.isComplete() {
-		return nil, fmt.Errorf("%w: a field of a %T is missing or invalid", codec.ErrCorrupt, r)
+		return nil, fmt.Errorf("%w: %T has a missing or invalid field", codec.ErrCorrupt, r)
 	}
 	if t, ok := r.(*Transition); ok {
 		t.Cause = t.Cause.shared()

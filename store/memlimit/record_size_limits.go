@@ -1,11 +1,11 @@
-// Package memlimit limits the memory for what a node keeps about the past, such as the history of
-// instances that are gone. It also divides the memory limit of a node; see [Node].
+// Package memlimit bounds the memory that a node uses for historical data, such as the history of
+// deregistered instances. It also divides the node's overall memory limit into budgets; see [Node].
 //
-// A size limit depends only on the number of registered instances, as the estimates in
-// docs/explanation/scaling.md do. It never depends on the settings or the machine of a node,
-// because all nodes must remove the same records from the replicated state. For the same reason,
-// the size of a record is an estimate: a constant plus the length of its strings. A change of such
-// a limit or estimate changes the hash of the state; see fsm.CommandVersion.
+// Like the estimates in docs/explanation/scaling.md, each size limit depends only on the number of
+// registered instances. It never depends on a node's configuration or hardware, because all nodes
+// must evict the same records from the replicated state. For the same reason, the size of a record
+// is estimated as a constant plus the length of its strings. Changing a limit or an estimate
+// changes the state hash; see fsm.CommandVersion.
 package memlimit
 
 // Records is the size limit for one kind of record.

@@ -28,9 +28,9 @@ func (c snapshotCorruption) Error() string { return string(c) }
 func (s *snapshotStore) check(id string) error {
 	path := filepath.Join(s.path, id)
 	if strings.HasSuffix(id, tmpSuffix) {
-		s.config.Logger.Info("removing an unfinished snapshot", "path", path)
+		s.config.Logger.Info("removing incomplete snapshot", "path", path)
 		if err := os.RemoveAll(path); err != nil {
-			return fmt.Errorf("remove an unfinished snapshot: %w", err)
+			return fmt.Errorf("remove incomplete snapshot: %w", err)
 		}
 		return nil
 	}
@@ -43,7 +43,7 @@ func (s *snapshotStore) check(id string) error {
 	if err != nil {
 		return err
 	}
-	s.config.Logger.Warn("a Raft snapshot is corrupted and was moved to the quarantine; an older one is used",
+	s.config.Logger.Warn("quarantined corrupted Raft snapshot, falling back to an older one",
 		"snapshot", id, "reason", string(corruption), "moved_to", quarantined)
 	return nil
 }
@@ -56,7 +56,7 @@ func (s *snapshotStore) verify(id string) error {
 	_, content, err := s.files.Open(id)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("read the Raft snapshots: %w", err)
+		return fmt.Errorf("read Raft snapshots: %w", err)
 	case err != nil:
 		return snapshotCorruption("content: " + err.Error())
 	}
@@ -69,9 +69,9 @@ func (s *snapshotStore) verifyMeta(id string) error {
 	b, err := os.ReadFile(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return snapshotCorruption("the snapshot was not finished")
+		return snapshotCorruption("snapshot is incomplete")
 	case err != nil:
-		return fmt.Errorf("read the Raft snapshots: %w", err)
+		return fmt.Errorf("read Raft snapshots: %w", err)
 	}
 	var c checksumFile
 	if err := codec.DecodeJSON(b, &c); err != nil {
@@ -81,15 +81,15 @@ func (s *snapshotStore) verifyMeta(id string) error {
 	case c.Format > fileFormat:
 		return refuseNewerFormat(path, c.Format)
 	case c.RaftID != s.config.RaftID:
-		return refuse(errWrongNode, "the snapshot %s belongs to node %s, and this is node %s",
+		return refuse(errWrongNode, "snapshot %s belongs to node %s, but this is node %s",
 			id, c.RaftID, s.config.RaftID)
 	}
 	meta, err := os.ReadFile(filepath.Join(s.path, id, metaName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("read the Raft snapshots: %w", err)
+		return fmt.Errorf("read Raft snapshots: %w", err)
 	}
 	if err != nil || codec.Checksum(meta) != c.Meta {
-		return snapshotCorruption("the checksum of meta.json does not match")
+		return snapshotCorruption("checksum mismatch in meta.json")
 	}
 	return nil
 }

@@ -1,20 +1,21 @@
-// Package raftlog stores what hashicorp/raft keeps on disk: the log, the current term and vote, and
-// the snapshots.
+// Package raftlog provides durable storage for hashicorp/raft: the log, the current term and vote,
+// and snapshots.
 //
-// hashicorp/raft and bbolt trust the disk. A single flipped bit could change a command, or make a
-// node vote twice in a term. This package adds what they lack:
+// Both hashicorp/raft and bbolt trust the disk, so a single flipped bit could alter a command or
+// cause a node to vote twice in one term. This package adds the missing safeguards:
 //
-//   - Every log entry, the record of the term and vote, and every snapshot has a checksum and
-//     belongs to one node.
-//   - A node refuses to start if its files may lack a vote that it gave or a write that it
-//     acknowledged. The error says what to do: the node can always join again with an empty disk.
-//   - After the first failed write, nothing more is written or read, and the process must exit. The
-//     content of a disk is unknown after a failed sync.
+//   - Every log entry, every snapshot, and the term and vote record is checksummed and tied to a
+//     single node.
+//   - A node refuses to start if its files may be missing a vote it cast or a write it
+//     acknowledged. The error explains how to recover: the node can always rejoin with an empty
+//     disk.
+//   - After the first failed write, all further reads and writes fail and the process must exit,
+//     because the contents of the disk are unknown after a failed sync.
 //
 // A corrupted snapshot is moved to the quarantine directory, and an older one is used instead.
 //
-// The files are in the directory raft of the data directory: raft.db holds the log, the term and
-// the vote; the directory snapshots holds the snapshots.
+// The files are stored in the raft subdirectory of the data directory. The log, term and vote are
+// in raft.db, and snapshots are in the snapshots directory.
 //
 // This package is part of the Muster server. It is not a stable API.
 package raftlog

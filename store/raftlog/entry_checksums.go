@@ -46,7 +46,7 @@ func withChecksum(entry *raft.Log) *raft.Log {
 func verify(index uint64, entry *raft.Log) error {
 	end := len(entry.Extensions) - crc32.Size
 	if end < 0 {
-		return errors.New("the checksum is missing")
+		return errors.New("missing checksum")
 	}
 	sum := binary.LittleEndian.Uint32(entry.Extensions[end:])
 	entry.Extensions = entry.Extensions[:end]
@@ -55,9 +55,9 @@ func verify(index uint64, entry *raft.Log) error {
 	}
 	switch {
 	case checksum(entry) != sum:
-		return errors.New("the checksum does not match")
+		return errors.New("checksum mismatch")
 	case entry.Index != index:
-		return fmt.Errorf("found entry %d instead", entry.Index)
+		return fmt.Errorf("stored entry has mismatched index %d", entry.Index)
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func (s *logStore) GetLog(index uint64, entry *raft.Log) error {
 	}
 	err := s.read(index, entry)
 	if err != nil && !errors.Is(err, raft.ErrLogNotFound) {
-		return s.fatal.set(refuse(errCorrupt, "entry %d of the Raft log %s: %s", index, s.path, err))
+		return s.fatal.set(refuse(errCorrupt, "entry %d of Raft log %s: %s", index, s.path, err))
 	}
 	return err
 }
@@ -112,7 +112,7 @@ func (s *logStore) write(bytes int64, f func() error) error {
 		return err
 	}
 	if err := s.writer.write(bytes, f); err != nil {
-		return s.fatal.set(fmt.Errorf("write the Raft log %s: %w", s.path, err))
+		return s.fatal.set(fmt.Errorf("write Raft log %s: %w", s.path, err))
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ func (s *logStore) index(get func() (uint64, error)) (index uint64, err error) {
 		return err
 	})
 	if err != nil {
-		return 0, s.fatal.set(refuse(errCorrupt, "the Raft log %s: %s", s.path, err))
+		return 0, s.fatal.set(refuse(errCorrupt, "Raft log %s: %s", s.path, err))
 	}
 	return index, nil
 }

@@ -128,7 +128,7 @@ func requireError(t testing.TB, err, want error, texts ...string) {
 	}
 }
 
-const joinAgain = "remove it from the cluster, empty its data directory and let it join again"
+const joinAgain = "remove it from the cluster, wipe its data directory and let it rejoin"
 
 // commands returns log entries. The data of entry 5 in term 2 is "2/5".
 func commands(term, first, last uint64) []*raft.Log {

@@ -56,12 +56,12 @@ func openSnapshots(dir string, c Config, fatal *fatalError) (*snapshotStore, err
 	// ones.
 	files, err := raft.NewFileSnapshotStoreWithLogger(dir, math.MaxInt, c.RaftLogger)
 	if err != nil {
-		return nil, fmt.Errorf("open the Raft snapshots in %s: %w", dir, err)
+		return nil, fmt.Errorf("open Raft snapshots in %s: %w", dir, err)
 	}
 	s := &snapshotStore{files: files, path: filepath.Join(dir, "snapshots"), config: c, fatal: fatal}
 	entries, err := os.ReadDir(s.path)
 	if err != nil {
-		return nil, fmt.Errorf("read the Raft snapshots: %w", err)
+		return nil, fmt.Errorf("read Raft snapshots: %w", err)
 	}
 	for _, entry := range entries {
 		if !entry.IsDir() {
@@ -93,7 +93,7 @@ func (s *snapshotStore) newest() (*raft.SnapshotMeta, error) {
 func (s *snapshotStore) List() ([]*raft.SnapshotMeta, error) {
 	snapshots, err := s.files.List()
 	if err != nil {
-		return nil, fmt.Errorf("read the Raft snapshots: %w", err)
+		return nil, fmt.Errorf("read Raft snapshots: %w", err)
 	}
 	return slices.DeleteFunc(snapshots, func(m *raft.SnapshotMeta) bool { return s.verifyMeta(m.ID) != nil }), nil
 }
@@ -106,8 +106,8 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	meta, content, err := s.files.Open(id)
 	if _, ofFileSystem := errors.AsType[*fs.PathError](err); err != nil && !ofFileSystem {
 		s.corrupted.Store(true)
-		return nil, nil, fmt.Errorf("the snapshot is corrupted, so this node takes a new one; "+
-			"check the disk of %s: %w", s.path, err)
+		return nil, nil, fmt.Errorf("snapshot is corrupted and will be replaced by a new one (check the disk that "+
+			"holds %s): %w", s.path, err)
 	}
 	return meta, content, err
 }
@@ -141,7 +141,7 @@ func (s *snapshotStore) checkFreeSpace(needed int64) error {
 		return err
 	}
 	if free < uint64(needed) {
-		return fmt.Errorf("%w: a snapshot needs about %d bytes, but only %d bytes are free at %s",
+		return fmt.Errorf("%w: snapshot requires about %d bytes, but only %d bytes are free at %s",
 			fault.ErrDiskFull, needed, free, s.path)
 	}
 	return nil
@@ -171,7 +171,7 @@ func (s *snapshotStore) writeError(err error) error {
 	if err == nil || diskFull {
 		return err
 	}
-	return s.fatal.set(fmt.Errorf("write a Raft snapshot to %s: %w", s.path, err))
+	return s.fatal.set(fmt.Errorf("write Raft snapshot to %s: %w", s.path, err))
 }
 
 // snapshotSink receives the content of a new snapshot. Only the first call of Close or Cancel has

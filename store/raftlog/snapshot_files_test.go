@@ -58,7 +58,7 @@ func TestCorruptedSnapshotIsReplacedByOlderOne(t *testing.T) {
 		"content truncated":  {"state.bin", truncate, "content"},
 		"meta.json missing":  {"meta.json", os.Remove, "meta.json"},
 		"meta.json cut":      {"meta.json", cut, "meta.json"},
-		"checksum missing":   {"checksum", os.Remove, "not finished"},
+		"checksum missing":   {"checksum", os.Remove, "incomplete"},
 		"checksum cut":       {"checksum", cut, "checksum file"},
 		"checksum truncated": {"checksum", truncate, "checksum file"},
 	} {
@@ -73,7 +73,7 @@ func TestCorruptedSnapshotIsReplacedByOlderOne(t *testing.T) {
 			n.use(func(s *Store) { n.requireSnapshots(s, 4) })
 			n.requireQuarantined(id)
 			output := n.output.String()
-			if strings.Count(output, "moved to the quarantine") != 1 || !strings.Contains(output, test.reason) {
+			if strings.Count(output, "quarantined") != 1 || !strings.Contains(output, test.reason) {
 				t.Errorf("it logged:\n%s, want one quarantine because of %q", output, test.reason)
 			}
 		})
@@ -133,7 +133,7 @@ func TestSnapshotWithNewerFormatIsRefused(t *testing.T) {
 	b, err := codec.EncodeJSON(checksumFile{Format: fileFormat + 1, RaftID: n.raftID})
 	n.must(err)
 	n.must(os.WriteFile(n.path("snapshots", id, "checksum"), b, 0o600))
-	n.requireRefusal(ErrNewerFormat, "format 2", "start a newer muster")
+	n.requireRefusal(ErrNewerFormat, "format 2", "upgrade Muster")
 }
 
 func TestUnfinishedSnapshotIsRemovedAtStart(t *testing.T) {

@@ -56,14 +56,15 @@ func (s *Store) checkLog() error {
 	record := s.stable.record
 	switch {
 	case !found:
-		return refuse(errCorrupt, "the record of the term and vote in %s is missing", path)
+		return refuse(errCorrupt, "term and vote record in %s is missing", path)
 	case record.RaftID != s.config.RaftID:
-		return refuse(errWrongNode, "the Raft log %s belongs to node %s, and this is node %s",
+		return refuse(errWrongNode, "Raft log %s belongs to node %s, but this is node %s",
 			path, record.RaftID, s.config.RaftID)
 	case record.Closed == nil:
 		return nil // The process was killed, so the end of the log is unknown.
 	case *record.Closed != log:
-		return refuse(errCorrupt, "the Raft log %s had %s when it was closed, and now has %s", path, record.Closed, log)
+		return refuse(errCorrupt, "Raft log %s contained %s when it was closed, but now contains %s",
+			path, record.Closed, log)
 	}
 	return s.stable.update(func(r *stableRecord) { r.Closed = nil })
 }
@@ -89,10 +90,10 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 		return false, err
 	case applied > max(log.Last, snapshot.Index):
 		return false, refuse(errLogLost,
-			"the checkpoint includes entry %d, but the log has %s and the newest snapshot ends at %d",
+			"checkpoint includes entry %d, but the log contains %s and the newest snapshot ends at %d",
 			applied, log, snapshot.Index)
 	case log.First > snapshot.Index+1:
-		return false, refuse(errSnapshotMissing, "the log has %s, and the newest intact snapshot ends at %d",
+		return false, refuse(errSnapshotMissing, "log contains %s, but the newest intact snapshot ends at %d",
 			log, snapshot.Index)
 	}
 
@@ -120,9 +121,9 @@ func (s *Store) checkEntries(log extent, snapshot uint64) error {
 		case err == nil:
 			s.log.sizes.add(&entry)
 		case index > snapshot:
-			return s.fatal.set(refuse(errCorrupt, "entry %d of the Raft log %s: %s", index, s.log.path, err))
+			return s.fatal.set(refuse(errCorrupt, "entry %d of Raft log %s: %s", index, s.log.path, err))
 		case !errors.Is(err, raft.ErrLogNotFound): // The log may have a gap that the snapshot covers.
-			s.config.Logger.Warn("deleting the Raft log up to a corrupted entry, which the snapshot includes",
+			s.config.Logger.Warn("discarding Raft log up to a corrupted entry already covered by a snapshot",
 				"index", index, "reason", err)
 			corrupted = index
 		}
@@ -143,10 +144,10 @@ var (
 	errCorrupt = errors.New("corrupted")
 
 	// errSnapshotMissing means that the log begins after the end of the newest snapshot.
-	errSnapshotMissing = errors.New("the snapshot before the first entry of the Raft log is missing")
+	errSnapshotMissing = errors.New("missing snapshot for the entries preceding the Raft log")
 
 	// errWrongNode means that a file belongs to another node.
-	errWrongNode = errors.New("files of another node")
+	errWrongNode = errors.New("data belongs to another node")
 
 	// ErrNewerFormat means that a newer version of muster wrote a file.
 	ErrNewerFormat = errors.New("newer file format")
@@ -154,16 +155,17 @@ var (
 
 // refuse returns an error for files that may lack votes or acknowledged writes of this node.
 func refuse(reason error, format string, args ...any) error {
-	return fmt.Errorf("%w: %s; this node may have forgotten votes and acknowledged writes: "+
-		"remove it from the cluster, empty its data directory and let it join again",
+	return fmt.Errorf("%w: %s; this node may have lost votes or acknowledged writes, so remove it from the cluster, "+
+		"wipe its data directory and let it rejoin",
 		reason, fmt.Sprintf(format, args...))
 }
 
 func refuseNewerFormat(path string, format int) error {
-	return fmt.Errorf("%w: %s has format %d, and this muster reads format %d: "+
-		"start a newer muster on this data directory", ErrNewerFormat, path, format, fileFormat)
+	return fmt.Errorf("%w: %s uses format %d, but this binary only supports format %d; "+
+		"upgrade Muster to use this data directory", ErrNewerFormat, path, format, fileFormat)
 }
 
 func refuseWithoutIdentity(dataDir string) error {
-	return refuse(errWrongNode, "%s has Raft files, but no node.json: restore node.json if you have a copy", dataDir)
+	return refuse(errWrongNode, "%s contains Raft files but no node.json (restore node.json if you have a copy)",
+		dataDir)
 }

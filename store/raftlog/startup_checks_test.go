@@ -196,7 +196,7 @@ func TestOpenRefusesLogThatLostEntriesWhileClosed(t *testing.T) {
 	n.use(func(s *Store) { n.must(s.Log().StoreLogs(commands(1, 1, 9))) })
 	n.editLog(func(logs *bbolt.Bucket) error { return logs.Delete(binary.BigEndian.AppendUint64(nil, 9)) })
 	n.requireRefusal(errCorrupt,
-		"had entries 1 to 9 (term 1) when it was closed, and now has entries 1 to 8", joinAgain)
+		"contained entries 1 to 9 (term 1) when it was closed, but now contains entries 1 to 8", joinAgain)
 }
 
 func TestOpenAfterCrash(t *testing.T) {
@@ -267,7 +267,7 @@ func TestOpenAfterCrashDuringFirstStart(t *testing.T) {
 func TestOpenRefusesNewerFormat(t *testing.T) {
 	n := newTestNode(t)
 	n.use(func(s *Store) { n.must(s.stable.update(func(r *stableRecord) { r.Format = fileFormat + 1 })) })
-	n.requireRefusal(ErrNewerFormat, n.path("raft.db"), "format 2", "start a newer muster")
+	n.requireRefusal(ErrNewerFormat, n.path("raft.db"), "format 2", "upgrade Muster")
 }
 
 // hashicorp/raft writes a snapshot from the leader to disk before the state machine restores it. After a crash in

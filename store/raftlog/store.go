@@ -60,7 +60,7 @@ type Store struct {
 func Open(c Config) (_ *Store, err error) {
 	dir := filepath.Join(c.DataDir, "raft")
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("create the directory for Raft: %w", err)
+		return nil, fmt.Errorf("create Raft directory: %w", err)
 	}
 	s := &Store{config: c, fatal: &fatalError{report: c.OnFailure}}
 	defer func() {
@@ -105,10 +105,10 @@ func (s *Store) openBolt(path string) error {
 		return err
 	})
 	if corruption, ok := errors.AsType[*boltfile.CorruptError](err); ok {
-		return refuse(errCorrupt, "the Raft log %s: %s", path, corruption)
+		return refuse(errCorrupt, "Raft log %s: %s", path, corruption)
 	}
 	if err != nil {
-		return fmt.Errorf("open the Raft log %s: %w", path, err)
+		return fmt.Errorf("open Raft log %s: %w", path, err)
 	}
 	if s.file.Created() {
 		return datadir.Sync(filepath.Dir(path))
@@ -196,7 +196,7 @@ func (s *Store) release() error {
 		return nil //nolint:nilerr // the error was reported when it happened
 	}
 	if err := s.bolt.Close(); err != nil {
-		return fmt.Errorf("close the Raft log: %w", err)
+		return fmt.Errorf("close Raft log: %w", err)
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func (s *stableStore) load() (found bool, err error) {
 	}
 	switch {
 	case err != nil:
-		return false, refuse(errCorrupt, "the record of the term and vote in %s: %s", s.path, err)
+		return false, refuse(errCorrupt, "term and vote record in %s: %s", s.path, err)
 	case s.record.Format > fileFormat:
 		return false, refuseNewerFormat(s.path, s.record.Format)
 	}
@@ -96,7 +96,7 @@ func (s *stableStore) update(change func(*stableRecord)) error {
 		err = s.writer.write(0, func() error { return s.bolt.Set(stableKey, b) })
 	}
 	if err != nil {
-		return s.fatal.set(fmt.Errorf("write the term and vote to %s: %w", s.path, err))
+		return s.fatal.set(fmt.Errorf("write term and vote to %s: %w", s.path, err))
 	}
 	s.record = next
 	return nil
@@ -108,7 +108,8 @@ func (s *stableStore) Set(key, value []byte) error {
 		return s.update(func(r *stableRecord) { r.Values[string(key)] = value })
 	}
 	if s.voteTerm == nil { // A new version of hashicorp/raft may change the order.
-		return s.fatal.set(errors.New("hashicorp/raft wrote the candidate of a vote before the term"))
+		return s.fatal.set(errors.New("unexpected write order: hashicorp/raft stored a vote's candidate " +
+			"before its term"))
 	}
 	return s.update(func(r *stableRecord) {
 		r.Values[voteTermKey] = s.voteTerm
@@ -145,7 +146,7 @@ func (s *stableStore) GetUint64(key []byte) (uint64, error) {
 		return 0, err
 	}
 	if len(value) != uint64Bytes {
-		return 0, fmt.Errorf("the value of %q has %d bytes instead of 8", key, len(value))
+		return 0, fmt.Errorf("value of %q is %d bytes long, expected 8", key, len(value))
 	}
 	return binary.BigEndian.Uint64(value), nil
 }

@@ -1,6 +1,6 @@
-// Package table defines how a table of the replicated state shows its content: as a hash, and as
-// records that are sorted by key. Snapshots and checkpoints need no more, so each table can keep
-// the structure in memory that suits it.
+// Package table defines how a table in the replicated state exposes its contents: as a hash and as
+// records sorted by key. Snapshots and checkpoints require nothing else, so each table is free to
+// choose its own in-memory representation.
 //
 // This package is part of the Muster server. It is not a stable API.
 package table

@@ -1,6 +1,6 @@
-// Package architecture checks rules about the repository as a whole: which package may import which, that every
-// documented guarantee names a test that exists, that the links of the documentation resolve, and that the code
-// compiles for other platforms.
+// Package architecture enforces repository-wide rules. It checks that imports respect the allowed
+// dependencies between packages, that every documented guarantee names an existing test, that
+// documentation links resolve, and that the code cross-compiles.
 package architecture
 
 import (

@@ -91,7 +91,7 @@ func failDisk(c *cluster, p *testcluster.Process) func() {
 			}
 			return nil
 		})
-		if log := p.Log()[before:]; !strings.Contains(log, "can't continue") {
+		if log := p.Log()[before:]; !strings.Contains(log, "cannot continue") {
 			c.t.Errorf("%s has exited and does not log why:\n%s", p.Name, tail(log))
 		}
 		p.Kill() // resets the harness

@@ -1,3 +1,4 @@
-// Package chaos injects random faults into a cluster of real processes while clients write, read and watch. It then
-// checks with package consistency that the clients observed one consistent registry.
+// Package chaos injects random faults into a cluster of real processes while clients write, read
+// and watch. It then uses package consistency to verify that the clients observed a single
+// consistent registry.
 package chaos

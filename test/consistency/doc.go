@@ -1,9 +1,9 @@
-// Package consistency checks what the clients of a cluster observed while a test injected faults.
+// Package consistency verifies what the clients of a cluster observed while a test injected faults.
 //
-//   - [History] records calls, and checks that they are linearizable: that one order of all calls explains all results
-//     and agrees with the clock.
-//   - [Versions] checks that all clients observed the same content of each version of a service.
-//   - [Replica] applies the events of a watch, and checks that the watch never goes back.
+//   - [History] records calls and checks that they are linearizable, meaning that a single ordering
+//     of all calls explains every result and respects real time.
+//   - [Versions] checks that all clients observed the same content for each version of a service.
+//   - [Replica] applies the events of a watch and checks that the watch never moves backward.
 //
-// The package makes no calls, so it serves real clusters and simulated ones.
+// The package sends no requests itself, so it works with both real and simulated clusters.
 package consistency

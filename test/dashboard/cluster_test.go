@@ -24,7 +24,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
 	registerShop(t, n2.HTTP)
 	b.open(testutil.StartBalancer(t, n1.HTTP, n2.HTTP, n3.HTTP) + "/ui#/cluster")
-	b.await("h1", `Yes, one node may fail\.$`)
+	b.await("h1", `Yes, it can lose one node\.$`)
 	b.click("#transfer")
 	b.await(".feed", `became the leader n\d transferred leadership`)
 	// Behind a balancer, the page must ask for the age of the node that serves its watch.
@@ -37,30 +37,31 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	})
 
 	b.open(n2.HTTP + "/ui/#/cluster")
-	b.await(".questions", `Each node is in a different zone\. Do all nodes have the same data\? Yes.* runs without TLS`)
+	b.await(".questions",
+		`Each node is in a different zone\. Do all nodes have the same data\? Yes.* running without TLS`)
 	b.inspect("cluster")
 
 	n3.Kill()
-	b.await("h1", `No\. It needs 2 of 3 nodes and has 2\.$`)
-	b.await(".questions", "n3 is unreachable")
+	b.await("h1", `No\. It has 2 of 3 nodes available and needs 2 for quorum\.$`)
+	b.await(".questions", "n3 (is|has been) unreachable")
 	b.inspect("state-node-down")
 	b.show("services")
-	b.await("#notice", `^n3 does not respond\. The cluster works`)
-	b.await(".caution", "^The call reports of n3 are missing")
+	b.await("#notice", `^n3 is not responding\. The cluster is available`)
+	b.await(".caution", "^Call reports from n3 are missing")
 	b.await("h1", "^All 48 services are registered")
 
 	n1.Kill()
-	b.await("#notice", `^The cluster has no leader since .* which is \d+ s old.* n1 and n3 do not respond`)
+	b.await("#notice", `^The cluster has had no leader since .* \(\d+ s ago\).* n1 and n3 are not responding`)
 	b.await("#fresh", `^As of \d\d:\d\d:\d\d from n2$`)
 	b.inspect("state-no-leader")
 	b.show("services/web")
 	b.await(".switch:disabled", "")
 	b.show("cluster")
-	b.await("h1", `No\. It needs 2 of 3 nodes and has 1\.$`)
+	b.await("h1", `No\. It has 1 of 3 nodes available and needs 2 for quorum\.$`)
 	b.inspect("state-no-leader-cluster")
 
 	n2.Kill()
-	b.await("#notice", `^n2 does not respond\..*Open on n1 Open on n3$`)
+	b.await("#notice", `^n2 is not responding\..*Open on n1 Open on n3$`)
 	b.await("h1", "Unknown")
 	b.show("services")
 	b.inspect("state-disconnected")
@@ -88,13 +89,13 @@ func TestNodeThatIsCutOffFromTheLeader(t *testing.T) {
 
 	c.Network.Isolate(c.Nodes[follower].PeerAddr(), c.Nodes[leader].PeerAddr())
 	register(t, c.URL(leader), instances("web", 3)...)
-	b.await("#notice", `sends no new data\. You see the state of .*Open on n\d Open on n\d$`)
+	b.await("#notice", `has stopped sending updates\. Showing data as of .*Open on n\d Open on n\d$`)
 	b.await("h1", "^payments was ")
 	b.inspect("state-stale")
 
 	c.Restart(follower)
 	b.open(c.URL(follower))
-	b.await("main", `^n\d is catching up\. It has applied \d+ of \d+ entries.*Open on`)
+	b.await("main", `^n\d is catching up\. It has applied \d+ of \d+ log entries.*Open on`)
 	b.inspect("state-not-ready")
 
 	c.Network.Heal()
@@ -110,10 +111,10 @@ func TestNodeWithoutClusterSaysWhy(t *testing.T) {
 		return err
 	})
 	b.open(p.HTTP)
-	b.await("main", `^n1 is not ready\..*1 of the 3 expected voters`)
+	b.await("main", `^n1 is not ready\..*1 of 3 expected voters`)
 	b.inspect("state-no-cluster")
 	b.show("cluster")
-	b.await("h1", `^n1 belongs to no cluster yet\.$`)
+	b.await("h1", `^n1 has not joined a cluster yet\.$`)
 }
 
 func TestUnhealthyNodeIsShownWithItsProblem(t *testing.T) {
@@ -145,9 +146,9 @@ func TestUnhealthyNodeIsShownWithItsProblem(t *testing.T) {
 	defer proxy.Config.Close() // ends the watch
 
 	b.open(proxy.URL + "/ui/#/cluster")
-	b.await("h1", `No\. It needs 2 of 3 nodes and has 2\.$`)
+	b.await("h1", `No\. It has 2 of 3 nodes available and needs 2 for quorum\.$`)
 	b.await(".questions", `n3 is unhealthy: its certificate has expired\.`)
 	b.await(".questions", `No\. The certificate of n3 has expired\. Renew it now\..* tls.key is empty$`)
 	b.show("services")
-	b.await("#notice", `^n3 is unhealthy\..*The cause: its certificate has expired\.`)
+	b.await("#notice", `^n3 is unhealthy\..*Cause: its certificate has expired\.`)
 }

@@ -55,7 +55,7 @@ func TestFailoverShowsItsSiteAndItsBeginning(t *testing.T) {
 	b.open(node)
 	b.await("h1", `^web is served from another site\.`)
 	b.await(".remote .why", "^"+servedFrom)
-	b.await(".event.k-failover", "web failed over, and is served from west")
+	b.await(".event.k-failover", "web failed over and is served from west")
 	b.inspect("failover")
 	b.show("services/web")
 	b.await(".lead", "^It has been "+servedFrom)
@@ -63,6 +63,6 @@ func TestFailoverShowsItsSiteAndItsBeginning(t *testing.T) {
 
 	report(t, node, "web", web[0].ID, registry.Healthy, "")
 	send(t, http.MethodDelete, instanceURL(node, "web", web[1].ID), "")
-	b.await(".event.k-failover", "web failed over, and was served from west for")
+	b.await(".event.k-failover", "web failed over and was served from west for")
 	b.await(".lead", "^The last change")
 }

@@ -26,7 +26,7 @@ func TestCrashLoopAtStartupIsOneEvent(t *testing.T) {
 
 	// The first steps would hide the crash.
 	failToStart(t, node, "p9")
-	b.await("h1", `^Nothing is registered now\.$`)
+	b.await("h1", `^No services are currently registered\.$`)
 	b.await(".event.k-crash", `^\d\d:\d\d payments 2\.9\.0: p9 crashed at startup with status 3$`)
 	b.inspect("crash-first-start")
 

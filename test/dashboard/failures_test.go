@@ -43,22 +43,22 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 		Instances: []api.InstanceFailures{{ID: "o1", FailedTries: 81, Cause: "status 502"}},
 	})
 	b.open(node)
-	b.await("h1, title", `^Calls to payments fail\. · Muster Calls to payments fail\.$`)
-	b.await(".tabs", "Down 0 Calls fail 1 Partly down 0 In maintenance 0 Healthy 3$")
-	b.await(".services .failing", "^payments canary pci 4 of 4 .* 10% of calls fail; p4 fails with status 500$")
+	b.await("h1, title", `^Calls to payments are failing\. · Muster Calls to payments are failing\.$`)
+	b.await(".tabs", "Down 0 Failing calls 1 Degraded 0 In maintenance 0 Healthy 3$")
+	b.await(".services .failing", "^payments canary pci 4 of 4 .* 10% of calls failing; p4 is failing with status 500$")
 	b.await(".caution", `^Failed tries in the last 60 s: o1 of orders \(status 502\)\.$`)
 	// The points fill the plot from 0 to 100%.
 	b.await(`.failing .values[d^="M0 "][d$="H100"]`, "")
 	b.inspect("failing-overview")
 
 	b.click(".failing a")
-	b.await("h1", "^payments 10% of calls fail$")
+	b.await("h1", "^payments 10% of calls failing$")
 	b.await(".tries h2", `10% were retries\.$`)
 	b.await("[aria-label=Result] td:last-child, [aria-label=Result] tbody th",
 		"^success 79% status 5xx 18% status 4xx 2% timeout 1%$")
 	b.await("[aria-label=Version] tbody", `^2\.8\.0 81% 0% \d+ ms 2\.9\.0 19% 100% \d+ ms$`)
 	b.await(".instances tbody:has(.failing)",
-		`^Version 2\.9\.0 1 of 1 available p4 \S+ eu-1a pci canary fails calls with status 500 100 none$`)
+		`^Version 2\.9\.0 1 of 1 available p4 \S+ eu-1a pci canary failing calls with status 500 100 none$`)
 	b.inspect("failing-service")
 
 	// Any client can report any text, and call a service that does not exist.
@@ -77,13 +77,13 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	})
 	b.show("services/ledger")
 	b.await(".tries", "<img/src=x>W+ .* l1: <img/src=x>W+")
-	b.await(".lead", `^l1 fails with <img.* After retries, 0% of all calls fail\.$`)
+	b.await(".lead", `^l1 is failing with <img.* After retries, 0% of all calls are failing\.$`)
 	b.await(".tags", `\+17$`)
 	b.inspect("state-long-cause")
 	b.show("services/search")
-	b.await("main", "^search 100% of calls fail Nothing is registered .* no instance available")
+	b.await("main", "^search 100% of calls failing Nothing is registered .* no instance available")
 	b.show("services")
-	b.await("h1", `^search is down\. Calls to payments fail\. An instance of ledger is failing\.$`)
+	b.await("h1", `^search is down\. Calls to payments are failing\. An instance of ledger is failing\.$`)
 	b.inspect("state-all-failures")
 }
 
@@ -114,5 +114,5 @@ func TestVersionIsBlamedOnlyIfAnotherWorksMeanwhile(t *testing.T) {
 	b.open(node + "/ui/#/services/orders")
 	b.await("h1", `^orders version 2\.9\.0 failing$`)
 	b.show("services/payments")
-	b.await("h1", "^payments 50% of calls fail$")
+	b.await("h1", "^payments 50% of calls failing$")
 }

@@ -105,13 +105,13 @@ func badNightAndBusyMorning() *api.HistoryEventList {
 		morning = append(morning, inventEvent(ago, api.KindRelease, "orders", text))
 	}
 	incident := inventEvent(11*time.Hour, api.KindIncident, "payments",
-		": 24% of the calls failed for 90 minutes (583 failures), mostly with status 5xx")
+		": 24% of calls failed for 90 minutes (583 failures), mostly with status 5xx")
 	incident.End = incident.Time.Add(90 * time.Minute)
 	earlier := []api.HistoryEvent{
 		inventEvent(9*time.Hour, api.KindRollback, "payments", " 2.4 rolled back: 24 of 30 calls failed"),
 		incident,
 		inventEvent(15*time.Hour, api.KindCrash, "payments", " 2.3: p2 crashed with SIGKILL"),
-		inventEvent(80*time.Hour, api.KindUnhealthy, "ledger", ": <img src=x> turned unhealthy"),
+		inventEvent(80*time.Hour, api.KindUnhealthy, "ledger", ": <img src=x> became unhealthy"),
 	}
 	return &api.HistoryEventList{
 		Summary: "1 incident, 1 crash, 1 rollback and 20 releases", Events: slices.Concat(morning, earlier),
@@ -140,13 +140,13 @@ func TestBusyMorningDoesNotHideAnIncident(t *testing.T) {
 	const summary = `^Since yesterday: 1 incident, 1 crash, 1 rollback and 20 releases\.$`
 	b.await("h1", "^All 4 services are healthy")
 	b.await("#since-yesterday", summary)
-	b.await(".feed", "45 routine changes .* 18 more events .* rolled back.* 24% of the calls .* SIGKILL$")
+	b.await(".feed", "45 routine changes .* 18 more events .* rolled back.* 24% of calls .* SIGKILL$")
 	b.awaitOnScreen(".feed .k-incident")
 	b.inspect("history-day")
 
 	// A mark leads to its sentence, also to one that is folded away.
 	b.point(".chart .k-incident")
-	b.await(".feed [open]:has(:focus)", `24% of the calls .* When \S+ to `)
+	b.await(".feed [open]:has(:focus)", `24% of calls .* When \S+ to `)
 	b.point(".event-mark:nth-of-type(20) .k-release")
 	b.await(".feed [open] :focus", `orders 3\.1 was promoted$`)
 	b.click(".fold button")
@@ -154,7 +154,7 @@ func TestBusyMorningDoesNotHideAnIncident(t *testing.T) {
 	b.await(".fold", "^15 routine changes")
 
 	b.click(".periods :last-child")
-	b.await(".feed", `\w{3}, \w{3} \d+ \d\d:\d\d ledger: <img src=x> turned unhealthy$`)
+	b.await(".feed", `\w{3}, \w{3} \d+ \d\d:\d\d ledger: <img src=x> became unhealthy$`)
 	b.inspect("history-week")
 	b.click(".periods :first-child")
 	b.await(".feed", "s9 started 40 routine changes$")
@@ -171,12 +171,12 @@ func TestMissingHistoryIsNotCalm(t *testing.T) {
 	b := newBrowser(t)
 	past := startInventedPast(t, nil)
 	b.open(past.url)
-	b.await("#since-yesterday, .rail > p", `^(The history could not be read\. ?){2}$`)
+	b.await("#since-yesterday, .rail > p", `^(The history could not be loaded\. ?){2}$`)
 	b.inspect("history-unreadable")
 
 	past.history.Store(&api.HistoryEventList{})
 	b.await("#since-yesterday", `^Since yesterday: no incidents, crashes or releases\.$`)
-	b.await(".rail > p", `^Nothing happened in the last 24 hours\.$`)
+	b.await(".rail > p", `^No events in the last 24 hours\.$`)
 	before := past.requests.Load()
 	time.Sleep(4 * time.Second)
 	if got := past.requests.Load() - before; got != 0 {
@@ -189,8 +189,8 @@ func TestMissingHistoryIsNotCalm(t *testing.T) {
 
 	begin := time.Now().Add(-5 * time.Hour)
 	past.history.Store(&api.HistoryEventList{CompleteSince: &begin, More: true})
-	b.await("#since-yesterday", `^The history is complete only since [^.]+\.$`)
-	b.await(".rail > p", `^The history is complete only since .* The oldest ones are left out\.$`)
+	b.await("#since-yesterday", `^The history is incomplete before [^.]+\.$`)
+	b.await(".rail > p", `^The history is incomplete before .* The oldest are omitted\.$`)
 	b.inspect("history-incomplete")
 }
 

@@ -28,7 +28,7 @@ func TestPageOfAServiceHasAnOrderAndRepeatsNothing(t *testing.T) {
 	b.open(node + "/ui/#/services/payments")
 
 	b.await("h1, section h2, .group",
-		`^payments \S+ of calls fail Rolling out 2\.9\.0 Calls since .* Version 2\.8\.0 .* Policy Clients$`)
+		`^payments \S+ of calls failing Rolling out 2\.9\.0 Calls since .* Version 2\.8\.0 .* Policy Clients$`)
 	b.await(".instances .name", regexp.QuoteMeta(
 		"127.1.0.40:8443 eu-1a payments:127.2.0.41 port 8443 eu-1b x:127.3.0.420 127.3.0.42:8443 eu-1c"))
 	shares := eval[[]string](b,

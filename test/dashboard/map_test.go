@@ -102,7 +102,7 @@ func TestMap(t *testing.T) {
 	b.await(".lead", `^Instances with failed tries: p1 of payments \(status 503\)\.$`)
 	b.await(".map b", "^web payments constructor "+long+"$")
 	b.await(".map .box.warning", "^payments 1 failing instance$")
-	b.await(".map .box.unhealthy", "^constructor 10% of calls fail$")
+	b.await(".map .box.unhealthy", "^constructor 10% of calls failing$")
 	b.await(".unconnected a", "^idle$")
 	b.inspect("map-special-cases")
 	const red = `[...document.querySelectorAll('.arrow.bad')].map(e => e.textContent.split(':')[0]).join()`
@@ -119,7 +119,7 @@ func TestMap(t *testing.T) {
 	b.press("jj")
 	b.await(".map .active b", "^web payments constructor$")
 	b.press(kb.Enter)
-	b.await("h1", `^Calls to payments succeed\. Its calls to constructor \(10%\) are failing\. p1 is failing\.$`)
+	b.await("h1", `^Calls to payments are succeeding\. Its calls to constructor \(10%\) are failing\. p1 is failing\.$`)
 	b.click(".tools a")
 	b.await(".map :focus b", "^payments$")
 
@@ -134,7 +134,7 @@ func TestMap(t *testing.T) {
 	}
 	reportPairs(t, node, many.String())
 	b.pollCalls()
-	b.await(".lead", `^The map is not shown\. It would have 81 services and 83 arrows\.`)
+	b.await(".lead", `^The map is not shown\. It would contain 81 services and 83 arrows\.`)
 	b.await(".focus h2", "^payments$")
 }
 

@@ -100,7 +100,7 @@ func TestOnlyFewServicesHavePlots(t *testing.T) {
 	}
 	b.open(node)
 	b.await(".services [data-step]", `^(service-\d+ ?){30}$`)
-	b.await(`.measure [aria-label="at most 16,821/s"]`, "")
+	b.await(`.measure [aria-label="peak 16,821/s"]`, "")
 	b.inspect("plots-30-services")
 	b.click("th.measure button")
 	b.await(".services [data-step]", `^service-29 service-28 `)
@@ -115,9 +115,9 @@ func TestPlotsCountOnlyReadableCallers(t *testing.T) {
 	reportSteadyCalls(t, node.operator, "payments", "fares", 5*time.Minute, 50, 0)
 	b.open(node.url)
 	b.signIn(node.createToken("team", auth.Permissions{Read: auth.Patterns{"fare*"}}).Secret)
-	b.await(`.measure [aria-label="at most 3/s"]`, "")
+	b.await(`.measure [aria-label="peak 3/s"]`, "")
 	b.show("services/fares")
 	b.focus("[role=slider]")
 	b.press(kb.ArrowLeft)
-	b.await(".plots", `Your token shows only fare\*\..* Calls per second 3/s`)
+	b.await(".plots", `Your token can only read fare\*\..* Calls per second 3/s`)
 }

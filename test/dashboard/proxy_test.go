@@ -35,7 +35,7 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 	machines[2].status.Store(http.StatusServiceUnavailable)
 	start := time.Now()
 	// It counts as failing after its second failure.
-	b.await(".lead, .caution", `p3 (fails with |of payments \()status 503`)
+	b.await(".lead, .caution", `p3 (is failing with |of payments \()status 503`)
 	b.show("services/payments")
 	b.await(".tries", "p3: status 503")
 	want := regexp.MustCompile(`p3\b.*status 503`)
@@ -51,8 +51,8 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 		policy); response.Status != http.StatusOK {
 		t.Fatalf("set the policy: %v, %s", err, response.Body)
 	}
-	b.await(".policy", `(?s)2\.4: 5%, rest: 95%.*timeout 5s.*/prices/.*retries 0`)
-	b.await(".tries", `2\.4 5% 0% .* 2\.8\.0 rest: 95% 100%`)
+	b.await(".policy", `(?s)2\.4: 5%, unlisted versions: 95%.*timeout 5s.*/prices/.*retries 0`)
+	b.await(".tries", `2\.4 5% 0% .* 2\.8\.0 95% \(unlisted\) 100%`)
 	b.await(".feed", `payments: .* the share of version 2\.4 was set to 5%`)
 	b.inspect("failing-instance")
 }

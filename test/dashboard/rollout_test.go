@@ -120,7 +120,7 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	b.inspect("rollout-rolled-back")
 	b.show("services")
 	b.await(".rollout-badge", `3\.0\.0 rolled back$`)
-	b.await(".services", `version 3\.0\.0 fails 80% of its tries \(status 5xx\)`)
+	b.await(".services", `version 3\.0\.0 is failing 80% of its tries \(status 5xx\)`)
 	b.inspect("rollout-overview")
 }
 
@@ -140,7 +140,7 @@ func TestRolloutIsChangedAfterAConfirmation(t *testing.T) {
 	b.await(".rollout-badge", `1 accepted without a comparison$`)
 	b.show("services/payments")
 	b.await(".rollout", `^1 was accepted without a comparison .* No instance of an accepted version was registered`)
-	confirm("abort", `^Version 1 will be rejected, .* Cancel Abort 1$`)
+	confirm("abort", `^Version 1 will be rejected .* Cancel Abort 1$`)
 	b.await(".rollout .error", "no other accepted version")
 	b.inspect("rollout-skipped")
 
@@ -148,7 +148,7 @@ func TestRolloutIsChangedAfterAConfirmation(t *testing.T) {
 	startVersion(t, node, "payments", "2", "p2")
 	b.await(".rollout", `^Rolling out 2 .* Abort… Promote…$`)
 	confirm("abort", `Abort 2$`)
-	b.await(".rollout", `^2 was rolled back .* Aborted on request.* Promote… Retry…$`)
+	b.await(".rollout", `^2 was rolled back .* Aborted manually.* Promote… Retry…$`)
 	confirm("retry", `Retry 2$`)
 	b.await(".rollout", `^Rolling out 2 `)
 	send(t, "DELETE", instanceURL(node, "payments", "p1"), "")
@@ -164,7 +164,7 @@ func TestServiceWithoutARolloutShowsAndRequestsNone(t *testing.T) {
 	register(t, node, instances("payments", 2)...)
 	send(t, "PUT", node+api.PathPolicy("payments"), `{"split": {"2.9.0": 5}}`)
 	b.open(node + "/ui/#/services/payments")
-	b.await(".policy", `^Policy Split 2\.9\.0: 5%, rest: 95%$`)
+	b.await(".policy", `^Policy Split 2\.9\.0: 5%, unlisted versions: 95%$`)
 	const requests = `performance.getEntriesByType('resource').filter(r => r.name.includes('/v1/rollouts/')).length`
 	b.inspect("rollout-disabled")
 	if n := eval[int](b, requests); n > 0 {

@@ -36,14 +36,14 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	report(t, node, name, "t1", registry.Unhealthy, markup)
 	b.await("h1", `^1 service has lost instances\.$`)
 	b.await(".partly", "1 of 2.* t1 is reported as unhealthy")
-	b.await(".event.k-unhealthy", `t1 turned unhealthy \(<img src=x`)
+	b.await(".event.k-unhealthy", `t1 became unhealthy \(<img src=x`)
 	b.await(".chart .k-unhealthy", "")
 	b.await("#since-yesterday", "^Since yesterday: 1 ")
 	b.await("#announcement", "lost instances")
 
 	b.click(".partly a")
 	b.await(".unhealthy .output", `^<img src=x`)
-	b.await(".unhealthy .now", "^unhealthy .*, gets no calls")
+	b.await(".unhealthy .now", "^unhealthy .*, receiving no traffic")
 	b.inspect("state-long-text")
 	report(t, node, name, "t1", registry.Unhealthy, "another reason") // causes no event
 	b.await(".unhealthy .output", "^another reason$")
@@ -61,10 +61,10 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 		TTL: registry.Duration(time.Second), DeregisterAfter: registry.Duration(time.Second),
 	}
 	register(t, node, last)
-	b.await("h1", "^There is no service")
+	b.await("h1", "^Service .* not found")
 	b.show("services")
 	b.await("h1", `^team/payments is down\.$`)
-	b.await(".down", "^team/payments 0 of 0 .*no instance is registered")
+	b.await(".down", "^team/payments 0 of 0 .*no instances registered")
 }
 
 func TestOldDataDoesNotLookHealthy(t *testing.T) {
@@ -89,7 +89,7 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 
 	register(t, node, payments[1])
 	b.show("services/payments")
-	b.await(".event p", `^payments 2\.8\.0: p1 turned unhealthy payments 2\.8\.0 started on 2 machines$`)
+	b.await(".event p", `^payments 2\.8\.0: p1 became unhealthy payments 2\.8\.0 started on 2 machines$`)
 	restore, err := http.NewRequestWithContext(t.Context(), http.MethodPut, node+"/v1/cluster/snapshot",
 		bytes.NewReader(snapshot.Body))
 	if err != nil {
@@ -99,7 +99,7 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 	if r, err := testcluster.Send(restore); err != nil || r.Status != http.StatusOK {
 		t.Fatalf("restore: %v, %s, want status 200", err, r.Body)
 	}
-	b.await(".feed", "p2 left the registry with the restore")
+	b.await(".feed", "p2 left the registry when a backup")
 
 	// The user returns to the tab, and the new watch gets no response.
 	b.show("services")
@@ -116,7 +116,7 @@ func TestRemovedInstanceKeepsItsRowWhileTheTableIsInUse(t *testing.T) {
 	all[1].Address = "2001:db8:85a3:1234:5678:8a2e:370:7334"
 	register(t, node, all...)
 	b.open(node + "/ui/#/services/payments")
-	b.click(`[aria-label^="Maintenance of iii"]`)
+	b.click(`[aria-label^="Maintenance for iii"]`)
 	send(t, http.MethodDelete, instanceURL(node, "payments", "p1"), "")
 	b.await(".gone", "^p1 is no longer registered")
 	b.inspect("state-long-names")
@@ -146,7 +146,7 @@ func TestOutageIsExplained(t *testing.T) {
 
 	b.click(`.map [data-name="checkout"]`)
 	b.await("h1",
-		`^0\.9% of the calls to checkout fail\. Its calls to refunds \(100%\) and payments \(2\.1%\) are failing\.$`)
+		`^0\.9% of calls to checkout are failing\. Its calls to refunds \(100%\) and payments \(2\.1%\) are failing\.$`)
 	b.inspect("calls")
 	b.press("j" + kb.ArrowRight + kb.ArrowRight)
 	b.await(":focus", "^ledger$")
@@ -154,31 +154,32 @@ func TestOutageIsExplained(t *testing.T) {
 	b.await(".focus h2", "^payments$")
 
 	b.show("services")
-	b.await("h1", `^refunds is down\. Calls to 3 services fail\. 2 other services have lost instances\.$`)
-	b.await(".lead", `^All 7 instances at 127\.2\.0\.31 have failed.*Look at that machine first\.$`)
+	b.await("h1", `^refunds is down\. Calls to 3 services are failing\. 2 other services have lost instances\.$`)
+	b.await(".lead", `^All 7 instances at 127\.2\.0\.31 have failed.*Check that machine first\.$`)
 	b.await(".services", "[23] instances unresponsive but kept")
-	b.await(".feed", `7 instances at 127\.2\.0\.31 turned unhealthy`)
+	b.await(".feed", `7 instances at 127\.2\.0\.31 became unhealthy`)
 	b.inspect("overview")
 	b.click(".lead button")
 	b.await(".tools .count", "^5 services$")
 
 	b.show("services/payments")
-	b.await("h1", `^payments 2\.1% of calls fail, 6 of 9 instances available$`)
-	b.await(".lead", `^2 instances at 127\.2\.0\.31 refuse connections since .* p9 is in maintenance: kernel update\.$`)
+	b.await("h1", `^payments 2\.1% of calls failing, 6 of 9 instances available$`)
+	b.await(".lead",
+		`^2 instances at 127\.2\.0\.31 are refusing connections \(since .* p9 is in maintenance: kernel update\.$`)
 	b.await(".instances [data-step]", "^p5 p8 p3 p9 p1 p2 p4 p6 p7$")
 	b.await(".group", `^Version 2\.8\.0 5 of 8 available Version 2\.9\.0-rc1 1 of 1 available$`)
-	b.await(".relations", `^Called by booking and checkout\. Calls .* No client watches it\.$`)
+	b.await(".relations", `^Called by booking and checkout\. Calls .* No clients are watching this service\.$`)
 	b.openEvent("2 instances failed a health check")
 	b.await(".feed [open]", `Instances p5 at 127\.2\.0\.31 p8 at 127\.2\.0\.31 Seen by n`)
 	b.inspect("service")
 
 	b.show("services/refunds")
-	b.await(".lead", `Until then every call from admin and checkout fails\.$`)
+	b.await(".lead", `Until then, every call from admin and checkout will fail\.$`)
 	b.await(".feed", `refunds 2\.8\.0: 2 instances failed a health check`)
 	b.inspect("state-all-unhealthy")
 
 	b.show("services/gate-scanner")
-	b.await(".lead", "stopped responding at the same time. That looks like a broken network")
+	b.await(".lead", "stopped responding at the same time. This looks like a network failure")
 	b.await(".feed", "stopped responding")
 	b.inspect("state-kept")
 }
@@ -272,7 +273,7 @@ func TestNoPermission(t *testing.T) {
 	defer proxy.Config.Close() // ends the watch
 
 	b.open(proxy.URL + "/muster/ui#/services/payments")
-	b.await("main", `^You may not see payments\..*ana needs read on service payments`)
+	b.await("main", `^You do not have permission to view payments\..*ana needs read on service payments`)
 	b.inspect("state-no-permission")
 
 	b.show("services/fares")
@@ -296,9 +297,9 @@ func TestInstancesOfConsulsAPIAreShown(t *testing.T) {
 	b.await("h1", `^web is healthy\.$`)
 	send(t, "PUT", node+"/v1/agent/check/register", `{"Name": "disk", "TTL": "1h"}`)
 	b.await("h1", `^web is down\.`)
-	b.await("main", "is on a host that fails a check")
+	b.await("main", "is on a host with a failing check")
 	b.show("services/web")
-	b.await(".unhealthy .output", "^the check disk of the host does not pass")
+	b.await(".unhealthy .output", "^host check disk is not passing")
 	b.await(".lead", `^web:127\.0\.0\.1 is on a host`)
 	b.click(`[data-step="web:127.0.0.1"]`)
 	b.await("main", "unhealthy after 1h without a report")
@@ -307,6 +308,6 @@ func TestInstancesOfConsulsAPIAreShown(t *testing.T) {
 	send(t, "PUT", node+"/v1/agent/service/register", `{"Name": "OrderApi", "Port": 81}`)
 	b.show("services/ORDERAPI")
 	b.await("h1", "^OrderApi 0 of 1")
-	b.await(".maintenance .output", "^with its host 127.0.0.1: kernel")
+	b.await(".maintenance .output", "^inherited from host 127.0.0.1: kernel")
 	b.inspect("state-host-maintenance")
 }

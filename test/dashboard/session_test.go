@@ -140,7 +140,7 @@ func TestSignInAndOut(t *testing.T) {
 	b.signIn("two words")
 	b.await("[role=alert]", "^Enter only the token")
 	b.signIn("muster_wrong")
-	b.await("[role=alert]", "^Unauthorized: the token is wrong")
+	b.await("[role=alert]", "^Unauthorized: token is invalid")
 	b.inspect("sign-in-error")
 	b.expectNoStoredToken()
 
@@ -150,7 +150,7 @@ func TestSignInAndOut(t *testing.T) {
 	b.await("#curl code", `^echo "Authorization: Bearer \$MUSTER_TOKEN" \| curl -H @- 'https://`)
 	b.click(".switch")
 	b.press(kb.Enter)
-	b.openEvent("went into maintenance")
+	b.openEvent("entered maintenance")
 	b.openEvent("started on 2 machines")
 	b.await(".feed", `By token shop \(`+token.ID+`\) from 127\.0\.0\.1, a browser .* By operator ana`)
 	b.inspect("signed-in")
@@ -172,12 +172,12 @@ func TestRevokedTokenReturnsToTheForm(t *testing.T) {
 	b.signIn(token.Secret)
 	b.await(".services", "fares.*payments")
 	b.awaitLoad(func() { send(t, http.MethodDelete, node.operator+"/v1/tokens/"+token.ID, "") })
-	b.await("[role=alert]", `^You were signed out\. Unauthorized: the token is wrong, or it was revoked`)
+	b.await("[role=alert]", `^You were signed out\. Unauthorized: token is invalid or has been revoked`)
 	b.expectNoStoredToken()
 	b.expectNowhere("payments")
 
 	b.signIn(node.createToken("monitor", auth.Permissions{Metrics: true}).Secret)
-	b.await("main", `^There is no service that you may see\. Your token may read no service\.$`)
+	b.await("main", `^No services are visible to you\. Your token has no read access to any service\.$`)
 }
 
 func TestTokenWithFewPermissionsCausesNoRefusals(t *testing.T) {
@@ -186,19 +186,19 @@ func TestTokenWithFewPermissionsCausesNoRefusals(t *testing.T) {
 	proxy, refusals := node.proxy()
 	b.open(proxy)
 	b.signIn(node.createToken("team-with-a-long-name-for-fares", auth.Permissions{Read: auth.Patterns{"fare*"}}).Secret)
-	b.await("main", `^fares is healthy\. .* Your token shows only fare\*\.`)
+	b.await("main", `^fares is healthy\. .* Your token can only read fare\*\.`)
 	b.inspect("limited-services")
 	b.show("services/payments")
-	b.await("main", `^You may not see payments\..*needs read on service payments`)
+	b.await("main", `^You do not have permission to view payments\..*needs read on service payments`)
 	b.show("calls")
-	b.await("main", "^No calls .* Your token shows only fare")
+	b.await("main", "^No calls .* Your token can only read fare")
 	b.show("cluster")
-	b.await(".rail", "need a token that was created with --metrics")
-	b.await(".questions", "Only operators may see them")
+	b.await(".rail", "requires a token created with --metrics")
+	b.await(".questions", "Only operators can view certificates")
 	b.inspect("limited-cluster")
 	b.show("services/fares")
 	b.await(".switch:disabled", "")
-	b.await(".relations", "No client watches it")
+	b.await(".relations", "No clients are watching this service")
 	if got := refusals.Load(); got != 1 {
 		t.Errorf("the node refused %d requests, want only the first one for /v1/me", got)
 	}
@@ -216,7 +216,7 @@ func TestNoFormWithCertificateOrPlainHTTP(t *testing.T) {
 
 	proxy, _ := node.proxy()
 	b.open(strings.Replace(proxy, "127.0.0.1", "remote.test", 1))
-	b.await("main:not(:has(input))", `^Signing in needs HTTPS\.`)
+	b.await("main:not(:has(input))", `^Signing in requires HTTPS\.`)
 	b.inspect("sign-in-plain-http")
 }
 

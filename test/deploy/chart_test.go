@@ -29,7 +29,7 @@ func TestChartValues(t *testing.T) {
 	s.run(t, "helm lint --strict deploy/helm/muster/ --set insecure=true,sync.enabled=true")
 	for values, want := range map[string]string{
 		"voters=3":                                   "muster tls init",
-		"insecure=true,tls.secretName=tls":           "exclude each other",
+		"insecure=true,tls.secretName=tls":           "mutually exclusive",
 		"tls.secretName=tls,sync.enabled=true":       "sync.tokenSecretName",
 		"insecure=true,voters=2":                     "/voters",
 		"insecure=true,replicas=5":                   "'replicas' not allowed",

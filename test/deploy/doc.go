@@ -1,7 +1,7 @@
-// Package deploy tests the Helm chart, the sync from Kubernetes and the compose file without a container engine.
-// It also runs the recipes of the release guide; see TestRecipes.
+// Package deploy tests the Helm chart, the Kubernetes sync and the Compose file without a container
+// engine. It also runs the recipes in the release guide; see TestRecipes.
 //
-// Helm, Docker Compose and the control plane of Kubernetes are the real binaries. The tests replace the container
-// engine, the kubelet, kube-proxy and the name servers. They need Linux, root, and the tools that
-// scripts/install-tools.sh installs.
+// The tests use the real Helm, Docker Compose and Kubernetes control plane binaries, with fakes for
+// the container engine, the kubelet, kube-proxy and the DNS servers. They require Linux, root, and
+// the tools installed by scripts/install-tools.sh.
 package deploy

@@ -152,7 +152,7 @@ func startFleet(t *testing.T) *fleet {
 	builder.run(t, "go build -ldflags=-s -buildvcs=false -o "+f.dir+"/payments ./payments")
 	// Linux can share the CPUs by session. In that of the test, the proxy would compete with all tools for one share.
 	proxy := f.start(t, "setsid muster proxy --listen "+f.proxy)
-	await(t, func() error { return wantText(proxy.output.String(), "the proxy is ready") })
+	await(t, func() error { return wantText(proxy.output.String(), "proxy is ready") })
 	return f
 }
 

@@ -41,7 +41,7 @@ func (s *syncTest) allow(t *testing.T, verbs ...string) {
 }
 
 func (s *syncTest) testMissingPermission(t *testing.T) {
-	const advice = "needs list and watch for endpointslices"
+	const advice = "list and watch endpointslices"
 	app := s.copied(t, "pay-forbidden")
 	s.allow(t, "watch")
 	app.removePod("a")

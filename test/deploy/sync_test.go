@@ -165,7 +165,7 @@ func (s *syncTest) testGuide(t *testing.T) {
 	app := s.application(t, "payments")
 	app.addService("payments", `{}`, httpPort)
 	app.addPod("a", ready, "10.1.0.1")
-	s.awaitLog(t, "the sync has started")
+	s.awaitLog(t, "sync started")
 	s.awaitOutput(t, "kubectl get endpointslices", "10.1.0.1")
 	s.wantCopiesFor(time.Second, app)
 
@@ -252,7 +252,7 @@ func (s *syncTest) testTargetPorts(t *testing.T) {
 	const twoPorts = `{"spec": {"ports": [
 		{"name": "admin", "port": 9090}, {"name": "http", "port": 80, "targetPort": "web"}]}}`
 	app.patchService(twoPorts)
-	s.awaitLog(t, "set the label muster.port to one of admin (9090), http (808")
+	s.awaitLog(t, "muster.port label to one of admin (9090), http (808")
 	s.wantCopiesFor(time.Second, app, "10.1.0.1:8080 healthy", "10.1.0.2:8081 healthy")
 	s.wantWrites(app, 2)
 

@@ -1,3 +1,3 @@
-// Package disks tests the packages below store with full disks, power failures and files of other users.
-// The tests need root.
+// Package disks tests how the packages under store handle full disks, power failures and files
+// owned by other users. The tests require root.
 package disks

@@ -58,9 +58,9 @@ export PGHOST=127.0.0.1 PGUSER=shop PGPASSWORD=choose-one`)
 
 	sh.refused(as("shop", "postgres")+superuser+"-p 6000", "no pg_hba.conf entry")
 	sh.refused("PGPASSWORD=wrong "+as("shop", "postgres")+"psql -p 6000", "password authentication failed")
-	sh.refused(as("blog", "postgres")+"psql -p 6000", "blog may not call postgres")
+	sh.refused(as("blog", "postgres")+"psql -p 6000", "blog is not allowed to call postgres")
 	sh.must("muster policy postgres --delete")
-	sh.refused(as("blog", "postgres")+"psql -p 6000", "blog may not call postgres")
+	sh.refused(as("blog", "postgres")+"psql -p 6000", "blog is not allowed to call postgres")
 
 	sh.must("muster enforce postgres off")
 	sh.refused("psql -h 10.0.0.9 -p 15432", "closed the connection")

@@ -21,7 +21,7 @@ const deploy = "env -u MUSTER_ADDR -u MUSTER_TLS_DIR ./deploy.sh "
 // withStatus is put after a command that is expected to fail.
 const withStatus = " 2>&1 || echo exit status $?"
 
-const clusterWorks = "The cluster works and survives the failure of 1 more node."
+const clusterWorks = "The cluster is available and can tolerate 1 more node failure."
 
 // badOrder is how the visitors describe an order that the bad version has failed. A GET is retried on
 // the baseline, so only orders may fail.
@@ -132,7 +132,8 @@ func (team *team) changeShop(line string) {
 // when its rollout has begun.
 func (team *team) startJob() (version string) {
 	team.must("set -m; " + deploy + "shop > job.log 2>&1 & job=$!; set +m")
-	team.await("ssh app1 systemctl status shop | grep Status:", "... is the canary, and waits for its verdict...")
+	team.await("ssh app1 systemctl status shop | grep Status:",
+		"... is the canary and is awaiting the rollout verdict...")
 	return team.read("ssh app1 readlink /srv/shop/current")
 }
 
@@ -147,7 +148,7 @@ func (team *team) wantOnlyVersion(version string) {
 }
 
 // stoppedAtApp1 is the end of the output of a deploy that fails on the first machine.
-const stoppedAtApp1 = "the deploy has stopped at app1 exit status 1"
+const stoppedAtApp1 = "deploy aborted at app1 exit status 1"
 
 // startsAfterApp1 tells when the shop has started on the machines that a bad version must not reach.
 const startsAfterApp1 = "for m in app2 app3; do ssh $m systemctl show shop -p InvocationID; done"
@@ -157,7 +158,7 @@ func (team *team) deployImportError() {
 	before := team.read(startsAfterApp1)
 	team.changeShop("import missing")
 	team.expect(deploy+"shop"+withStatus,
-		"... No module named 'missing' ... app1: shop ... has failed, and the service runs ... again "+stoppedAtApp1)
+		"... No module named 'missing' ... app1: shop ... failed; rolled back to ... "+stoppedAtApp1)
 	team.expect(startsAfterApp1, before)
 	team.wantOnlyVersion(team.latest)
 }
@@ -170,7 +171,7 @@ func (team *team) killJobOfBadVersion() {
 	team.startJob()
 	team.must("kill -KILL -$job")
 	team.expect(deploy+"shop"+withStatus, "app1: restarting ... waiting for another deploy ... "+
-		"is rejected: ... 'muster rollout retry shop ... and the service runs ... again "+stoppedAtApp1)
+		"is rejected: ... 'muster rollout retry shop ... failed; rolled back to ... "+stoppedAtApp1)
 	team.expect(startsAfterApp1, before)
 	team.wantOnlyVersion(team.latest)
 	team.t.Logf("the bad version has failed %d orders", team.visitors.forgive(badOrder))
@@ -180,7 +181,7 @@ func (team *team) killJobOfBadVersion() {
 func (team *team) goBack() {
 	const uploads = "for m in app{1..3}; do ssh $m 'ls -di /srv/shop/*/ | grep -v -e current -e good'; done"
 	const onlyRestarts = "app1: restarting shop with %[1]s app2: restarting shop with %[1]s " +
-		"app3: restarting shop with %[1]s shop %[1]s runs on app1 app2 app3"
+		"app3: restarting shop with %[1]s shop %[1]s is running on app1 app2 app3"
 	before := team.read(uploads)
 
 	start := time.Now()
@@ -197,7 +198,8 @@ func (team *team) goBack() {
 // makeMistakes names a version and a machine that do not exist, breaks off an upload, and forgets
 // the token of a new service.
 func (team *team) makeMistakes() {
-	team.expect(deploy+"shop 2"+withStatus, "... app1 has no version 2 of shop, only: ... exit status 1")
+	team.expect(deploy+"shop 2"+withStatus,
+		"... app1: version 2 of shop not found; available versions: ... exit status 1")
 	team.expect("MACHINES='app1 nowhere' "+deploy+"shop "+team.first+withStatus,
 		"... nothing was restarted; to deploy without nowhere, ... exit status 1")
 	team.wantOnlyVersion(team.latest)
@@ -207,7 +209,7 @@ func (team *team) makeMistakes() {
 		"app1: uploading blog ... unexpected end of file ... exit status ...")
 	team.expect("ssh app1 ls /srv/blog", "")
 
-	team.expect(deploy+"blog"+withStatus, "... status=243/CREDENTIALS ... and the service is stopped "+stoppedAtApp1)
+	team.expect(deploy+"blog"+withStatus, "... status=243/CREDENTIALS ... failed; stopped the service "+stoppedAtApp1)
 	team.expect("ssh app1 systemctl is-enabled blog || true", "disabled")
 	team.must("ssh app1 systemctl reset-failed")
 }
@@ -273,14 +275,14 @@ func (team *team) bypassRules() {
 
 	team.must(`sed -i.good 's/, "127.0.0.1")/)/' payments/payments.js`)
 	team.expect(deploy+"payments"+withStatus,
-		"... bypasses mutual TLS and the access rules, because it listens at [::]:"+
-			"... app1: payments ... has failed, and the service runs ... again "+stoppedAtApp1)
+		"... bypass mTLS and the access rules because the application is listening on [::]:"+
+			"... app1: payments ... failed; rolled back to ... "+stoppedAtApp1)
 	team.must("mv payments/payments.js.good payments/payments.js")
 }
 
 // hearOfOutages stops the database. While that incident is open, it kills the leader and restarts all nodes.
 func (team *team) hearOfOutages() {
-	team.chat.await("notifications have started on app3")
+	team.chat.await("notifications started on app3")
 	team.chat.await("rollback shop ... rolled back: ... to the canary failed (100%)")
 	team.chat.await("crash shop ... app1 crashed at startup with status 3")
 	team.chat.await("crash payments ... app1 crashed at startup with status 1")
@@ -288,7 +290,7 @@ func (team *team) hearOfOutages() {
 
 	team.must("ssh app2 systemctl stop postgresql")
 	start := time.Now()
-	const incident = "incident shop: ... of the calls began to fail, mostly with status 5xx..."
+	const incident = "incident shop: ... of calls started failing, mostly with status 5xx..."
 	team.chat.await(incident)
 	team.t.Logf("the webhook has heard of the incident after %s", time.Since(start).Round(time.Second))
 
@@ -302,7 +304,7 @@ func (team *team) hearOfOutages() {
 	team.chat.await(available)
 
 	team.must("ssh app2 systemctl start postgresql")
-	const resolved = "resolved shop: ... of the calls failed for ..."
+	const resolved = "resolved shop: ... of calls failed for ..."
 	team.chat.await(resolved)
 	team.chat.wantOnce(incident, unavailable, available, resolved)
 	team.visitors.forgive("POST /orders")
@@ -343,7 +345,7 @@ func hasLine(text, want string) bool {
 
 func (team *team) checkRulesAndMonitoring() {
 	for _, service := range []string{"shop", "payments", "postgres"} {
-		team.expect("muster access "+service+" | head -n 1", "... This is enforced.")
+		team.expect("muster access "+service+" | head -n 1", "... The rules are enforced.")
 	}
 	team.await("curl -s http://app3:9090/api/v1/query --data-urlencode 'query=sum(up)'", `...,"6"]...`)
 	team.await("curl -s http://app3:9090/api/v1/alerts", "...MusterRolloutFailed...")
@@ -408,7 +410,7 @@ func (team *team) cutPowerWithRejectedVersion() {
 	// An application that has started before the nodes was not held. Now they run, so each one is.
 	team.must("for m in app{1..3}; do ssh $m systemctl restart --no-block shop; done")
 	for _, machine := range machines {
-		team.await("ssh "+machine+" 'journalctl -n 5 -u shop' | grep -o 'hold has ended'", "hold has ended")
+		team.await("ssh "+machine+" 'journalctl -n 5 -u shop' | grep -o 'no longer held'", "no longer held")
 		team.awaitUnits(machine, "shop")
 	}
 	team.expect("curl -s https://"+domain+"/checkout", `{"methods":...}`)

@@ -52,7 +52,7 @@ func TestTwoSites(t *testing.T) {
 	for _, site := range []*testcluster.Site{sites.East, sites.West} {
 		for _, node := range site.Nodes {
 			testutil.Eventually(t, time.Minute, func() error {
-				if !strings.Contains(node.Log(), "changed files were loaded") {
+				if !strings.Contains(node.Log(), "reloaded changed files") {
 					return fmt.Errorf("%s has not loaded the CA of the other site", node.Name)
 				}
 				return nil

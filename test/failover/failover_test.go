@@ -1,4 +1,5 @@
-// Package failover has the short chaos test of make test. It needs no privileges, and runs on Linux and macOS.
+// Package failover contains the short chaos test that `make test` runs. It requires no privileges
+// and runs on Linux and macOS.
 package failover
 
 import (

@@ -1,9 +1,9 @@
-// Package fakeservice runs instances of a service for tests. Each instance is a process, so a test can kill it, or
-// start it in a network namespace or with muster run. TestMain must pass [Run] to [subprocess.RunRole], with the name
-// [Role].
+// Package fakeservice runs service instances for tests. Each instance is a separate process, so a
+// test can kill it, start it in a network namespace, or start it with 'muster run'. TestMain must
+// pass [Run] to [subprocess.RunRole] under the name [Role].
 //
-// An instance responds to every path with its version, and to gRPC's health checks.
-// Its [Behavior] makes it slow or lets it fail.
+// An instance responds to every path with its version, and also answers gRPC health checks. Its
+// [Behavior] can make it slow or make it fail.
 package fakeservice
 
 import (

@@ -50,7 +50,7 @@ var invocations = map[string][]invocation{
 	"health":         {{arguments: "web a healthy"}},
 	"maintenance":    {{}, {arguments: "web a off"}, {arguments: "--host 127.0.0.9 off"}},
 	"policy":         {{}, {arguments: "web --delete", extra: confirmations}},
-	"proxy":          {{arguments: "--listen LISTEN", until: "the proxy is ready"}},
+	"proxy":          {{arguments: "--listen LISTEN", until: "proxy is ready"}},
 	"register": {
 		{arguments: "web --id b --port PORT"},
 		{arguments: "web --id c --port PORT --ttl 15s --keep", until: "web c at"},

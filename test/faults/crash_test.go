@@ -135,7 +135,7 @@ func TestRollingRestartFailsNoWrite(t *testing.T) {
 // slowestTransfer reads from the logs of the nodes how long leadership transfers took.
 func slowestTransfer(t *testing.T, c *testcluster.Processes) (slowest time.Duration) {
 	t.Helper()
-	transfer := regexp.MustCompile(`leadership was transferred.* took=(\S+)`)
+	transfer := regexp.MustCompile(`leadership transferred.* took=(\S+)`)
 	for _, p := range c.Nodes {
 		for _, match := range transfer.FindAllStringSubmatch(p.Log(), -1) {
 			took, err := time.ParseDuration(match[1])
@@ -219,7 +219,7 @@ func TestBootstrapVoteSurvivesAPowerFailure(t *testing.T) {
 	disk.Restore()
 	p.Start()
 	if err := requestVote("second"); !errors.Is(err, fault.ErrConflict) ||
-		!strings.Contains(err.Error(), "voted to form cluster first") {
+		!strings.Contains(err.Error(), "agreed to bootstrap cluster first") {
 		t.Errorf("the second request returned %v, want a conflict that names the first cluster", err)
 	}
 }

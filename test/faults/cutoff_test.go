@@ -114,7 +114,7 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 		if next := c.Leader(); next == leader {
 			t.Fatal("the paused node leads")
 		}
-		if log := follower.Log()[logged:]; strings.Contains(log, "can't reach the leader") {
+		if log := follower.Log()[logged:]; strings.Contains(log, "cannot reach leader") {
 			t.Errorf("%s speaks of a broken connection, want none:\n%s", follower.Name, log)
 		}
 	})

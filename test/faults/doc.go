@@ -1,6 +1,6 @@
-// Package faults injects one kind of fault again and again into a cluster of real processes under load: killed and
-// paused nodes, power failures, restarts, lost responses and wrong clocks. After each fault it checks that no
-// acknowledged write is lost.
+// Package faults repeatedly injects one kind of fault into a cluster of real processes under load.
+// The faults are killed and paused nodes, power failures, restarts, lost responses and clock skew.
+// After each fault, the tests check that no acknowledged write was lost.
 //
 // The tests are short by default. `scripts/long.sh faults` runs them for hours.
 package faults

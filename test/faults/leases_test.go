@@ -326,7 +326,7 @@ func TestFastElectionsExpireOnlyStoppedInstances(t *testing.T) {
 	l.stopAndVerify()
 	fast := 0
 	for _, p := range c.Nodes {
-		fast += strings.Count(p.Log(), "a majority finds that the leader is gone")
+		fast += strings.Count(p.Log(), "quorum agrees that the leader is down")
 	}
 	if t.Logf("%d kills, %d fast elections", kills, fast); fast == 0 {
 		t.Error("no election began before Raft's timeout, want some")

@@ -1,5 +1,7 @@
-// Package healthchecks tests health checks with real processes: a cluster of three nodes, and instances that are
-// killed, cut off or flapping. It also measures the cost of many checks.
+// Package healthchecks tests health checking with real processes, using a three-node cluster and
+// instances that are killed, partitioned or flapping. It also measures the cost of running many
+// checks.
 //
-// Nodes and instances run in network namespaces of their own. On machines without them, the tests are skipped.
+// Each node and instance runs in its own network namespace. The tests are skipped if network
+// namespaces are unavailable.
 package healthchecks

@@ -58,7 +58,7 @@ func TestRootWithoutCapabilities(t *testing.T) {
 	t.Parallel()
 	dropAll := []string{"setpriv", "--groups", "2000", "--bounding-set", "-all", "--inh-caps", "-all"}
 	skipUnlessWorks(t, append(dropAll, "true")...)
-	const continues, refuses = "has no data of a node", "start muster as user 995"
+	const continues, refuses = "no node data found", "as user 995"
 	for name, test := range map[string]struct {
 		dirOwner, lockOwner int
 		lockMode            os.FileMode

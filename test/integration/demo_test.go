@@ -109,7 +109,7 @@ func TestDemoLosesNoCall(t *testing.T) {
 	paused := regexp.MustCompile(`Paused (payments-\d)`).FindStringSubmatch(d.readLog())[1]
 	d.press("t", `(?s)Paused payments-\d.*storefront.*░ +no response.* try 2`)
 	d.waitForStatus(paused, registry.Unhealthy)
-	d.press("k", `(?s)Killed the leader.*is the new leader.*the quorum needs two`)
+	d.press("k", `(?s)Killed leader.*is the new leader.*quorum requires two`)
 	d.press("r", "is back")
 	if i := d.waitForStatus(paused, registry.Healthy); i.Zone == "" || i.Metadata["version"] == "" {
 		t.Errorf("got the instance %+v, want one with a zone and a version", i)
@@ -148,7 +148,7 @@ func TestDemoExportsEachServiceUnderItsName(t *testing.T) {
 // It is not a test of its own, which would need another demo.
 func (d *runningDemo) checkFailingInstance() {
 	d.t.Helper()
-	const failing = `(payments-\d) now fails`
+	const failing = `(payments-\d) is now failing`
 	d.press("f", failing)
 	id := regexp.MustCompile(failing).FindStringSubmatch(d.readLog())[1]
 	port := d.waitForStatus(id, registry.Healthy).Port
@@ -173,7 +173,7 @@ func TestDemoCleansUpAfterSignal(t *testing.T) {
 			return err
 		})
 		if output, err := muster(t, "demo", "--http-port", strconv.Itoa(d.port)); !strings.Contains(output,
-			"already listens") {
+			"already listening") {
 			t.Errorf("a second demo with the same ports printed %q, error %v, want that a process already listens",
 				output, err)
 		}

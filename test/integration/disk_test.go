@@ -110,7 +110,7 @@ func TestFullDisks(t *testing.T) {
 	}
 	for _, p := range c.Nodes {
 		requireInstances(t, p.HTTP, ids)
-		if n := strings.Count(p.Log(), "the disk is nearly full"); n != 1 {
+		if n := strings.Count(p.Log(), "disk is nearly full"); n != 1 {
 			t.Errorf("%s has logged %d times that the disk is full, want once", p.Name, n)
 		}
 	}
@@ -177,9 +177,9 @@ func TestFailedSyncStopsTheNode(t *testing.T) {
 		leader bool
 		reason string
 	}{
-		{"raft/raft.db", true, "write the Raft log"},
-		{"raft/raft.db", false, "write the Raft log"},
-		{"state.db", false, "write the checkpoint"},
+		{"raft/raft.db", true, "write Raft log"},
+		{"raft/raft.db", false, "write Raft log"},
+		{"state.db", false, "write checkpoint"},
 	} {
 		node := c.Leader()
 		if !test.leader {
@@ -232,7 +232,7 @@ func TestNodeWhoseDiskHangsStepsAside(t *testing.T) {
 			})
 			undo()
 			if status := node.AwaitExit(); status != 1 ||
-				!strings.Contains(node.Log(), file+" has not finished within 10s; the other nodes") {
+				!strings.Contains(node.Log(), file+" did not complete within 10s; exiting") {
 				t.Errorf("the node exits with status %d, want 1 and a message that names the file:\n%s",
 					status, node.Log())
 			}
@@ -257,7 +257,7 @@ func TestStallOfSharedStorageEndsNoNode(t *testing.T) {
 	for _, p := range c.Nodes {
 		waitFor(t, func(context.Context) error {
 			if response := get(t, p.HTTP+api.PathReadyz); !strings.Contains(string(response.Body),
-				"the disk is stalled") {
+				"disk is stalled") {
 				return fmt.Errorf("/readyz of %s: %s", p.Name, response.Body)
 			}
 			return nil
@@ -292,7 +292,7 @@ func TestNodeThatStartsOnAStalledDiskSaysSo(t *testing.T) {
 	}
 	for i, p := range c.Nodes {
 		waitFor(t, func(context.Context) error {
-			if log := p.Log(); !strings.Contains(log, "the disk is stalled") || !strings.Contains(log, files[i]) {
+			if log := p.Log(); !strings.Contains(log, "disk is stalled") || !strings.Contains(log, files[i]) {
 				return fmt.Errorf("the log does not say that %s is stalled:\n%s", files[i], log)
 			}
 			return nil

@@ -1,5 +1,6 @@
-// Package integration tests clusters with real sockets and disks through the HTTP API, the command line and the SDK.
-// Most tests start server processes, and kill them. Tests with tight time limits do not run in parallel with others.
+// Package integration tests clusters with real sockets and disks through the HTTP API, the command
+// line and the SDK. Most tests start and kill server processes. Timing-sensitive tests do not run
+// in parallel with other tests.
 package integration
 
 import (

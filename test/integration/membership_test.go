@@ -110,7 +110,7 @@ func TestTwoGroupsFormOneCluster(t *testing.T) {
 	}
 	for _, p := range all {
 		waitFor(t, func(context.Context) error {
-			if !strings.Contains(p.Log(), "2 of the 4 expected voters have met") {
+			if !strings.Contains(p.Log(), "2 of 4 expected voters") {
 				return fmt.Errorf("%s does not log which voters are missing", p.Name)
 			}
 			return nil
@@ -227,7 +227,7 @@ func TestRecoverFromOneNode(t *testing.T) {
 	old.Start()
 	for _, p := range []*testcluster.Process{old, left} {
 		waitFor(t, func(context.Context) error {
-			if !strings.Contains(p.Log(), "gossip has found a node of another cluster") {
+			if !strings.Contains(p.Log(), "ignoring gossip from a node of another cluster") {
 				return fmt.Errorf("%s does not log that it has found the other cluster", p.Name)
 			}
 			return nil

@@ -38,7 +38,7 @@ func TestRotationFailsNoCall(t *testing.T) {
 	// The directory of the CA still has the old gossip key, so a new node gets that one. It warns after 5 s. That also
 	// keeps the load running until the nodes have closed the connections with old certificates, which takes up to 4 s.
 	late := r.Add(testcluster.Secure)
-	r.waitForLog(late.Log, "no node responds at the addresses to join", 1)
+	r.waitForLog(late.Log, "no response from any join address", 1)
 	r.waitForLog(r.Nodes[0].Log, wrongKeyMessage, 1)
 	stopLoad()
 	waitFor(t, func(context.Context) error {
@@ -68,7 +68,7 @@ type rotation struct {
 }
 
 const (
-	loadedMessage   = "changed files were loaded"
+	loadedMessage   = "reloaded changed files"
 	wrongKeyMessage = "no installed keys could decrypt"
 	tokenFile       = "token"
 )
@@ -101,7 +101,7 @@ func (r *rotation) rotateCertificates() {
 	p, dir := r.Nodes[1], r.nodeDirs[1]
 	good := r.read(dir, auth.CertificateFile)
 	r.write(good[:len(good)/2], auth.CertificateFile, dir)
-	r.waitForLog(p.Log, "its old content stays in use.*tls.crt: the file must contain complete certificates", 1)
+	r.waitForLog(p.Log, "failed to reload file.*tls.crt: file must contain complete certificates", 1)
 	r.requireServed(p, good)
 	r.write(good, auth.CertificateFile, dir)
 }
@@ -263,7 +263,7 @@ func registerWithToken(p *testcluster.Process, token api.CreatedToken, id string
 
 func (r *rotation) countElections() (n int) {
 	for _, p := range r.Nodes {
-		n += strings.Count(p.Log(), "this node is the leader")
+		n += strings.Count(p.Log(), "acquired leadership")
 	}
 	return n
 }

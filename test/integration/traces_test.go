@@ -102,7 +102,7 @@ func TestCollectorThatIsDownDelaysNothing(t *testing.T) {
 				for n := range 10 {
 					register(t, p.HTTP, "payments", fmt.Sprint("p", n))
 				}
-				if err := p.Stop(); err != nil || !strings.Contains(p.Log(), `level=ERROR msg="tracing has failed"`) {
+				if err := p.Stop(); err != nil || !strings.Contains(p.Log(), `level=ERROR msg="tracing error"`) {
 					t.Errorf("got the error %v and the log\n%s\n"+
 						"want an orderly stop, and the failure of the export in the log", err, p.Log())
 				}

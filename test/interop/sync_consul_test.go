@@ -107,7 +107,7 @@ func TestSyncConsulCopiesOddInstances(t *testing.T) {
 	for _, name := range []string{"a name", "..", "a//b"} {
 		c.register(`{"Name": %q, "Port": 1}`, name)
 	}
-	wantContains(t, c.muster(c.syncArguments("--dry-run")...), "10 changes", "it has no port", "a name")
+	wantContains(t, c.muster(c.syncArguments("--dry-run")...), "10 changes", "has no port", "a name")
 	awaitPorts(t, "web", "")
 
 	sync := c.startSync("--metrics-addr", "127.0.0.1:7390")
@@ -121,7 +121,7 @@ func TestSyncConsulCopiesOddInstances(t *testing.T) {
 	other := startProcess(t, nil, testcluster.Binary(t), "sync", "consul", "self", "--service", "*", "--from", devAPI)
 	same := startProcess(t, nil, testcluster.Binary(t), "sync", "consul", "dc1", "--service", "*", "--from", devAPI)
 	awaitContains(t, "already registered", other.output.String)
-	awaitContains(t, "Muster and not Consul", same.output.String)
+	awaitContains(t, "not Consul", same.output.String)
 	time.Sleep(comparisonTime)
 	if now := registryIndex(t); now != index {
 		t.Errorf("the index has gone from %d to %d without a change in Consul", index, now)
@@ -130,7 +130,7 @@ func TestSyncConsulCopiesOddInstances(t *testing.T) {
 	metrics, err := testcluster.Get(t.Context(), "http://127.0.0.1:7390/metrics")
 	must(t, err)
 	wantContains(t, string(metrics.Body), "muster_sync_instances 10\n", "muster_sync_refused_entries 5\n")
-	if lines := strings.Count(sync.output.String(), "is not synced"); lines != 5 {
+	if lines := strings.Count(sync.output.String(), "entry not synced"); lines != 5 {
 		t.Errorf("five refused entries are logged %d times", lines)
 	}
 }
@@ -154,7 +154,7 @@ func TestSyncConsulKeepsAnsweringThroughFailures(t *testing.T) {
 		action()
 		awaitContains(t, text, func() string { return sync.output.String()[before:] })
 	}
-	const recovered = "can read the source again"
+	const recovered = "source is readable again"
 	logs("node:read", func() { c.send(http.MethodDelete, consulServer+"/v1/acl/token/"+c.accessorID, "") })
 	logs(recovered, c.createToken)
 	for _, remaining := range []string{readServices, readNodes} {
@@ -162,7 +162,7 @@ func TestSyncConsulKeepsAnsweringThroughFailures(t *testing.T) {
 		logs(recovered, func() { c.setRules(readServices, readNodes) })
 	}
 
-	logs("can't read the source", c.server.kill)
+	logs("failed to read source", c.server.kill)
 	time.Sleep(40 * time.Second)
 	logs(recovered, c.startServer)
 	time.Sleep(3 * time.Second) // for the writes that the first lists may cause
@@ -191,7 +191,7 @@ func TestSyncConsulThatIsCutOffBringsNothingBack(t *testing.T) {
 			awaitPorts(t, "web", "1 3")
 			index := registryIndex(t)
 			time.Sleep(comparisonTime)
-			wantContains(t, cutOff.output.String(), "can't read the source")
+			wantContains(t, cutOff.output.String(), "failed to read source")
 			if now := registryIndex(t); now != index {
 				t.Errorf("the index has gone from %d to %d without a change in Consul", index, now)
 			}
@@ -215,7 +215,7 @@ func TestSyncConsulCatchesUpAfterAnOutageOfMuster(t *testing.T) {
 	defer mend()
 	c.tellAgent("service/deregister/a")
 	c.register(`{"Name": "web", "ID": "b", "Port": 2}`)
-	awaitContains(t, "can't update the registry", sync.output.String)
+	awaitContains(t, "failed to update registry", sync.output.String)
 	mend()
 	awaitPorts(t, "web", "2")
 }
@@ -266,7 +266,7 @@ func TestSyncConsulCopiesALargeCatalog(t *testing.T) {
 
 			began := time.Now()
 			sync := c.startSync()
-			changes := func() string { return fmt.Sprint(strings.Count(sync.output.String(), "changed an instance")) }
+			changes := func() string { return fmt.Sprint(strings.Count(sync.output.String(), "instance changed")) }
 			await(t, "the first copy", fmt.Sprint(instances), changes)
 			t.Logf("the first copy: %v", time.Since(began).Round(time.Millisecond))
 			for port := 1; port <= 3; port++ {

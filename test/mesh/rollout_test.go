@@ -71,7 +71,7 @@ func (e environment) startVisitors(t *testing.T) *load {
 	address := testutil.FreeAddress(t)
 	proxy, log := e.muster(t, "proxy", "--listen", testutil.FreeAddress(t), "--ingress", address+"="+service)
 	start(t, proxy)
-	awaitOutput(t, log, "the proxy is ready")
+	awaitOutput(t, log, "proxy is ready")
 	transport := &http.Transport{
 		MaxIdleConnsPerHost: 20,
 		DialContext: func(ctx context.Context, network, _ string) (net.Conn, error) {

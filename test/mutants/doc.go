@@ -1,10 +1,11 @@
-// Package mutants checks that the tests find bugs.
-// It adds known bugs to the source, one at a time, and runs the tests that must then fail.
+// Package mutants uses mutation testing to check that the test suite catches bugs. It introduces
+// known bugs into the source, one at a time, and verifies that the relevant tests fail.
 //
-// A mutant replaces text in source files during the build, with the flag -overlay of go build. The files on disk do not
-// change. Each replaced string must be in its file exactly once. If you change such a string, adapt the mutant.
+// A mutant replaces text in source files at build time using `go build -overlay`, so the files on
+// disk are not modified. Each replaced string must occur exactly once in its file. If you change
+// such a string, update the mutant.
 //
-// By default, the package checks that all mutants match the source and compile, and runs the tests of two. `make
-// mutants` runs all. `scripts/long.sh slow-followers` checks the opposite: no test may fail after a change that is not
-// a bug.
+// By default, the package checks that all mutants match the source and compile, and runs the tests
+// for two of them. `make mutants` runs the tests for all of them. `scripts/long.sh slow-followers`
+// checks the converse: that no test fails after a harmless change.
 package mutants

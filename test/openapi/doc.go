@@ -1,3 +1,4 @@
-// Package openapi validates the requests to real nodes, and their responses, against the OpenAPI document that the
-// nodes serve. The tests of package http compare the document with the routes and the types.
+// Package openapi validates requests to real nodes, and their responses, against the OpenAPI
+// document that the nodes serve. The tests in package http separately compare the document with the
+// routes and Go types.
 package openapi

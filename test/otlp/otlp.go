@@ -1,4 +1,5 @@
-// Package otlp is a collector for tests. It receives spans by OTLP on the loopback interface, and keeps them in memory.
+// Package otlp provides a trace collector for tests. It receives spans over OTLP on the loopback
+// interface and stores them in memory.
 package otlp
 
 import (

@@ -1,4 +1,4 @@
-// Package patch changes the source for one build, without changing the files on disk.
+// Package patch applies source changes to a single build without modifying the files on disk.
 package patch
 
 import (

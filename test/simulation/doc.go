@@ -1,14 +1,16 @@
-// Package simulation runs clusters in virtual time, so that an hour with many faults takes seconds. Each cluster runs
-// in a bubble of [testing/synctest], whose clock advances whenever all goroutines wait.
+// Package simulation runs clusters in virtual time, so that an hour of operation with many faults
+// takes seconds. Each cluster runs in a [testing/synctest] bubble, whose clock advances whenever
+// all goroutines are blocked.
 //
-// Network and disks are in memory, because goroutines that wait for real ones would stop the clock. The network delays,
-// loses and cuts traffic, has firewalls and wrong MTUs, and holds back single messages of Raft. The disks are slow or
-// hang, and lose what was not synced when a process is killed. Everything else of a node is real: membership, Raft, the
+// The network and disks are simulated in memory, because goroutines blocked on real I/O would stop
+// the clock. The network can delay and drop traffic, create partitions, simulate firewalls and MTU
+// mismatches, and hold back individual Raft messages. Disks can be slow or hang, and they lose
+// unsynced data when a process is killed. The rest of each node is real: membership, Raft, the
 // state machine, writes, leases and watches.
 //
-// Each cluster has its own mix of settings and faults. It aims the faults at moments such as an election, but no test
-// gives the order of the messages.
+// Each cluster uses its own mix of settings and faults. Faults are timed to hit critical moments
+// such as elections, but no test dictates the order of messages.
 //
-// The simulation has no HTTP, no clocks that differ between nodes, and no paused processes. These are tested by
-// test/chaos, test/faults and test/integration.
+// The simulation does not cover HTTP, clock skew or paused processes. See test/chaos, test/faults
+// and test/integration for those.
 package simulation

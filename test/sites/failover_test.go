@@ -84,7 +84,7 @@ func TestLastInstanceIsLostAndReturns(t *testing.T) {
 			l.wantOutageBelow(test.maxOutage, "the failover", "east", "west")
 			east.wantDNS(service, remote.machine.Address)
 			wantText(t, east.muster("services"), "SERVED FROM", "west since")
-			wantText(t, east.muster("why", service), "payments failed over, and is served from west")
+			wantText(t, east.muster("why", service), "payments failed over and is served from west")
 
 			bringBack()
 			t.Logf("the copies were gone after %s", east.awaitCopies(test.maxOutage, service))
@@ -94,7 +94,7 @@ func TestLastInstanceIsLostAndReturns(t *testing.T) {
 			} else {
 				l.wantNoFailure("the return", "east", "west")
 			}
-			wantText(t, east.muster("why", service), "payments failed over, and was served from west for")
+			wantText(t, east.muster("why", service), "payments failed over and was served from west for")
 		})
 	}
 }
@@ -119,7 +119,7 @@ func TestOtherSiteFollowsItsOwnAccessRules(t *testing.T) {
 	}
 	proxy := east.proxyCaller("stats", "127.0.0.1:7380")
 	awaitError(t, proxy, "403 Forbidden")
-	wantText(t, east.muster("access", service), "the copies from west follow the rules of that site")
+	wantText(t, east.muster("access", service), "copied from site west")
 	west.muster("allow", service, "stats")
 	awaitResponse(t, proxy, "west")
 }
@@ -131,7 +131,7 @@ func TestLinkIsCutAndReturns(t *testing.T) {
 	l := startLoad(t, east, "east")
 
 	link.Cut()
-	east.sync.awaitOutput("the source fails")
+	east.sync.awaitOutput("continuing with last known state")
 	l.wantNoFailure("a cut without a failover", "east")
 
 	east.muster("maintenance", service, local.ID, "on")
@@ -140,7 +140,7 @@ func TestLinkIsCutAndReturns(t *testing.T) {
 	link.Heal()
 	t.Logf("the calls went to west %s after the link was back", l.await("west"))
 	l.report("a failover that begins 5 s before the end of the cut", "east", "west")
-	east.sync.awaitOutput("can read the source again")
+	east.sync.awaitOutput("source is readable again")
 
 	link.Cut()
 	time.Sleep(20 * time.Second)
@@ -161,7 +161,7 @@ func TestOtherSiteIsLost(t *testing.T) {
 	link.Cut()
 	west.killNodes()
 	remote.Kill()
-	east.sync.awaitOutput("the source fails")
+	east.sync.awaitOutput("continuing with last known state")
 	east.awaitCopies(0, service, remote.machine.Address)
 
 	// linkerd-failover 63: the dead copies must not stay beside it. consul 7817: east needs no other site for that.
@@ -184,7 +184,7 @@ func TestOtherRegistryIsKilledDuringAFailover(t *testing.T) {
 	west.killNodes()
 	time.Sleep(40 * time.Second)
 	west.startNodes()
-	east.sync.awaitOutput("can read the source again")
+	east.sync.awaitOutput("source is readable again")
 	l.wantNoFailure("40 s without west's nodes", "west")
 	east.awaitCopies(0, service, remote.machine.Address)
 }
@@ -209,9 +209,9 @@ func TestDryRunNamesTheWrongSetting(t *testing.T) {
 	east.writeFile("narrow.token", east.createToken("narrow", "--write", "search*", "--read", service))
 	east.writeFile("other-narrow.token", west.createToken("narrow", "--read", service))
 	for flags, want := range map[string]string{
-		"--from-ca-file " + east.caFile():      "give the ca.crt of the cluster with --from-ca-file",
-		"--from-token-file sync.token":         "--from-token-file must have a token of that cluster",
-		"--from http://10.2.0.1:7300":          "needs both --from-token-file and --from-ca-file",
+		"--from-ca-file " + east.caFile():      "ca.crt with --from-ca-file",
+		"--from-token-file sync.token":         "from-token-file setting",
+		"--from http://10.2.0.1:7300":          "both --from-token-file and --from-ca-file",
 		"--from-token-file other-narrow.token": "read on service search*",
 		"--token-file narrow.token":            "write on service payments",
 	} {

@@ -85,8 +85,8 @@ func start(t *testing.T) (link *testcluster.Sites, east, west *site) {
 		s.muster("enforce", service, "on")
 		s.startSync()
 	}
-	east.sync.awaitOutput("no healthy instance at either site")
-	west.sync.awaitOutput("no healthy instance at either site")
+	east.sync.awaitOutput("no healthy instances at either site")
+	west.sync.awaitOutput("no healthy instances at either site")
 	return link, east, west
 }
 
@@ -113,7 +113,7 @@ func (s *site) trustServicesOf(certificate string) {
 func (s *site) awaitReloads(times int) {
 	for _, node := range s.Nodes {
 		testutil.Eventually(s.t, eventually, func() error {
-			if got := strings.Count(node.Log(), "changed files were loaded"); got < times {
+			if got := strings.Count(node.Log(), "reloaded changed files"); got < times {
 				return fmt.Errorf("%s has reloaded its files %d times, want %d", node.Name, got, times)
 			}
 			return nil

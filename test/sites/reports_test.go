@@ -82,13 +82,13 @@ func TestRestartOfTheSyncChangesNothing(t *testing.T) {
 	l := startLoad(t, east, "west")
 
 	east.startSync()
-	east.sync.awaitOutput("is served from the other site")
+	east.sync.awaitOutput("is served from the remote site")
 	west.killNodes()
 	east.startSync()
-	east.sync.awaitOutput("the source fails")
+	east.sync.awaitOutput("continuing with last known state")
 	l.wantNoFailure("two restarts", "west")
 	east.awaitCopies(0, service, remote.machine.Address)
-	if changes := east.sync.count("changed an instance"); changes > 0 {
+	if changes := east.sync.count("instance changed"); changes > 0 {
 		t.Errorf("the sync has written %d changes, want none", changes)
 	}
 	east.startInstance()
@@ -125,7 +125,7 @@ func TestChangedFieldsArrive(t *testing.T) {
 func TestChangesArriveWhileNodesOfTheOtherSiteFail(t *testing.T) {
 	_, east, west := start(t)
 	east.startSync("--from", west.Nodes[0].HTTP)
-	east.sync.awaitOutput("no healthy instance at either site")
+	east.sync.awaitOutput("no healthy instances at either site")
 	time.Sleep(2 * time.Second) // The sync learns the other nodes, and shows nothing.
 
 	for _, node := range west.Nodes {
@@ -159,7 +159,7 @@ func TestTokenAndCAOfTheOtherSiteRotate(t *testing.T) {
 			west.muster("token", "revoke", token.ID)
 		}
 	}
-	east.sync.awaitOutput("the source fails")
+	east.sync.awaitOutput("continuing with last known state")
 	west.register(service, "b", westB)
 	east.awaitCopies(0, service, westA)
 
@@ -205,7 +205,7 @@ func TestTokensLimitAWildcard(t *testing.T) {
 	time.Sleep(12 * time.Second)  // The sync begins new watches.
 	east.awaitCopies(0, "orders") // East's token does not allow it.
 	east.awaitCopies(0, "secret")
-	for _, problem := range []string{"read on all services", "can't fail over, because the sync must refuse"} {
+	for _, problem := range []string{"read on all services", "cannot fail over: the sync refused"} {
 		if lines := east.sync.count(problem); lines != 1 {
 			t.Errorf("the log has %d lines with %q, want 1", lines, problem)
 		}
@@ -277,7 +277,7 @@ func TestSyncLeavesANodeThatHasLostItsCluster(t *testing.T) {
 	_, east, west := start(t)
 	for _, node := range west.Nodes {
 		east.startSync("--from", node.HTTP)
-		east.sync.awaitOutput("no healthy instance at either site")
+		east.sync.awaitOutput("no healthy instances at either site")
 		time.Sleep(2 * time.Second) // The sync learns the other nodes, and shows nothing.
 		setRoutes := func(command string) {
 			for _, other := range west.Others(node) {

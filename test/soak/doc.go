@@ -1,13 +1,15 @@
-// Package soak runs a secure cluster with services for a long time, to find what grows and what fails rarely. It needs
-// Linux. Run it with scripts/long.sh soak.
+// Package soak runs a secure cluster and its services for a long time to find resource leaks and
+// rare failures. It requires Linux. Run it with `scripts/long.sh soak`.
 //
-// An operator releases versions, restarts and kills instances, and injects faults into the nodes. Meanwhile, the
-// activities call the services through the SDK and through proxies, and use ever-new names for services, instances,
-// versions, tokens, identities and hosts.
+// A simulated operator releases versions, restarts and kills instances, and injects faults into the
+// nodes. Concurrent workloads call the services through the SDK and through proxies, and
+// continually use new names for services, instances, versions, tokens, identities and hosts.
 //
-// The test fails if a call fails that the documentation promises, or if the memory, goroutines, files or disk of a
-// process grow in the second half. The first half fills the histories and caches, which have limits. A restart would
-// hide a leak, so only one node is ever restarted. The other two lead in turn.
+// The test fails if a call fails despite a documented guarantee, or if a process's memory,
+// goroutines, open files or disk usage grow during the second half of the run. The first half fills
+// the bounded histories and caches. Because a restart would hide a leak, only one node is ever
+// restarted, and the other two take turns as leader.
 //
-// One service also has outages. Each that lasts must make exactly one incident, and nothing else may make any.
+// One service also suffers outages. Each sustained outage must produce exactly one incident, and
+// there must be no other incidents.
 package soak

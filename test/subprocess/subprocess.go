@@ -1,5 +1,5 @@
-// Package subprocess starts the test binary again as a child process with a role, such as a service instance that a
-// test kills.
+// Package subprocess re-executes the test binary as a child process in a given role, such as a
+// service instance that the test can kill.
 package subprocess
 
 import (

@@ -1,4 +1,7 @@
-// Package upgrade builds an earlier version from the Git history, and upgrades three of its nodes one by one.
-// Meanwhile, clients of both versions write, keep instances registered and call them. Run it with `FROM=REVISION
-// scripts/long.sh upgrade`. The default is the latest release, or HEAD while there is none.
+// Package upgrade builds an earlier version from the Git history and tests a rolling upgrade of a
+// three-node cluster from it. During the upgrade, clients of both versions write, keep instances
+// registered and call them.
+//
+// Run it with `FROM=REVISION scripts/long.sh upgrade`. FROM defaults to the latest release, or to
+// HEAD if there are no releases yet.
 package upgrade

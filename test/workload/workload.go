@@ -1,10 +1,12 @@
-// Package workload has the clients that use a cluster while a test injects faults.
+// Package workload provides the clients that exercise a cluster while a test injects faults.
 //
-//   - [Writers] write to instances of their own, and check that no acknowledged write is lost.
-//   - The clients of a [Round] write and read the same few instances, and check that their calls are linearizable.
-//   - [Watchers] check that watches miss nothing.
+//   - [Writers] each write to their own instances and check that no acknowledged write is lost.
+//   - The clients in a [Round] write and read a small shared set of instances and check that their
+//     calls are linearizable.
+//   - [Watchers] check that watches miss no events.
 //
-// Rounds and watchers also run in virtual time, because the test decides how they reach a node.
+// Rounds and watchers can also run in virtual time, because the test controls how they connect to a
+// node.
 package workload
 
 import (

@@ -1,4 +1,5 @@
-// Package hostname translates between host names and services, for the mesh and the proxy.
+// Package hostname maps host names to service names and tags. It is shared by package mesh and the
+// proxy.
 package hostname
 
 import (

@@ -177,17 +177,17 @@ func (c *clientConn) hasRejected(r *http.Request, err error) bool {
 func mistakeOf(r *http.Request) string {
 	isControl := func(c rune) bool { return c < ' ' || c == 0x7f }
 	if strings.ContainsFunc(r.URL.RequestURI(), isControl) {
-		return "its URL has a control character"
+		return "URL contains a control character"
 	}
 	if r.Body == nil && r.ContentLength != 0 {
-		return "it has a ContentLength, but no body"
+		return "ContentLength is set but Body is nil"
 	}
 	if _, err := httpguts.PunycodeHostPort(r.Host); err != nil {
-		return "its host is not valid"
+		return "malformed host"
 	}
 	for _, name := range []string{"Content-Length", "Trailer", "Transfer-Encoding"} {
 		if _, isTrailer := r.Trailer[name]; isTrailer {
-			return name + " can't be a trailer"
+			return name + " is not allowed as a trailer"
 		}
 	}
 	return ""

@@ -14,14 +14,14 @@ var (
 
 	// ErrStale means that the server had closed the connection, or had sent bytes that nobody asked
 	// for. Nothing was sent.
-	ErrStale = errors.New("the connection had ended before the request")
+	ErrStale = errors.New("connection closed before the request was sent")
 
 	// ErrStreamRefused means that an HTTP/2 server has not handled the request (RFC 9113, section
 	// 8.7), for example because it shuts down.
-	ErrStreamRefused = errors.New("the server has refused the stream")
+	ErrStreamRefused = errors.New("stream refused by server")
 
 	// ErrStreamReset means that an HTTP/2 server has ended the request, which it may have handled.
-	ErrStreamReset = errors.New("the stream was reset")
+	ErrStreamReset = errors.New("stream reset by server")
 )
 
 // Conn is one connection with HTTP/1 or HTTP/2. Its methods must be safe for concurrent use.

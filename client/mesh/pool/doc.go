@@ -1,9 +1,9 @@
-// Package pool keeps the HTTP connections to one address.
+// Package pool maintains a pool of HTTP connections to a single address.
 //
-// [net/http.Transport] hides its connections, and sends some requests again by itself. Here,
-// getting a connection and sending a request are separate steps. So an error of [Pool.Get] means
-// that nothing was sent, and only the user of the pool repeats a request.
+// [net/http.Transport] hides its connections and transparently retries some requests. In this
+// package, acquiring a connection and sending a request are separate steps. An error from
+// [Pool.Get] therefore guarantees that nothing was sent, and all retries are left to the caller.
 //
-// A [Conn] speaks the protocol. [DialClientConn] returns one of net/http, and the proxy has its own
-// for HTTP/1.
+// A [Conn] implements the wire protocol. [DialClientConn] returns an implementation based on
+// net/http, and the proxy provides its own for HTTP/1.
 package pool

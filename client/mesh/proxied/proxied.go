@@ -1,5 +1,5 @@
-// Package proxied is what the proxy and the mesh tell each other about a call, beyond the request
-// and the response. Applications have no use for it, so it is not in package mesh.
+// Package proxied carries per-call metadata between the proxy and package mesh, alongside the
+// request and the response. It is separate from package mesh because applications do not need it.
 package proxied
 
 import (

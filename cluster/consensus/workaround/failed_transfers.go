@@ -15,7 +15,7 @@ const catchUpInterval = 2 * time.Millisecond
 
 // errTransferTimeout means that the next leader has not confirmed in time that it has the log and
 // starts an election.
-var errTransferTimeout = errors.New("the node does not respond, or has not caught up with the log")
+var errTransferTimeout = errors.New("target node is not responding or has not caught up with the log")
 
 // TransferLeadership waits until a voter has the whole log, and then tells it to start an election.
 // It does not wait for the result. The header must name this node as the sender. The caller should

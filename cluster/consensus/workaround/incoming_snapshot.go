@@ -14,9 +14,9 @@ func (t *Transport) receiveSnapshot(rpc raft.RPC, request *raft.InstallSnapshotR
 	content, err := t.config.Spool(rpc.Reader, request.Size)
 	if err != nil {
 		_, _ = io.Copy(io.Discard, rpc.Reader) // The leader reads the response only after it has sent everything.
-		t.config.Logger.Warn("a snapshot from the leader could not be received; the leader will send it again",
-			"error", err)
-		rpc.Respond(new(raft.InstallSnapshotResponse), fmt.Errorf("receive the snapshot: %w", err))
+		t.config.Logger.Warn("failed to receive snapshot from leader",
+			"error", err, "hint", "the leader will retry automatically")
+		rpc.Respond(new(raft.InstallSnapshotResponse), fmt.Errorf("receive snapshot: %w", err))
 		return
 	}
 	defer func() { _ = content.Close() }()

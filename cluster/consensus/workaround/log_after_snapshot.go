@@ -107,7 +107,7 @@ func (m *Machine) Snapshot() (raft.FSMSnapshot, error) {
 
 // errSnapshotOutdated is the error of a node's own snapshot if one from the leader has arrived in
 // the meantime.
-var errSnapshotOutdated = errors.New("a newer snapshot has arrived from the leader")
+var errSnapshotOutdated = errors.New("superseded by a newer snapshot from the leader")
 
 // ownSnapshot is a snapshot that this node takes itself. It fails if a snapshot from the leader
 // replaces the state while it is being written. Otherwise Raft would take it for the newest

@@ -15,7 +15,7 @@ const (
 	pausedTimeouts = 4
 )
 
-var errCandidatePauses = errors.New("this node lets another one become the leader")
+var errCandidatePauses = errors.New("candidacy paused so that another node can become leader")
 
 // candidacy counts the elections that this node has started in consecutive terms.
 type candidacy struct {

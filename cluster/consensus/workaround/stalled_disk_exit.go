@@ -78,8 +78,8 @@ func (g *StallGuard) Run(ctx context.Context) error {
 		}
 		confirmations++
 		if err := g.disk.Err(); err != nil && confirmations >= stallConfirmations {
-			return fmt.Errorf("%w; the other nodes can continue without this one, so it exits: "+
-				"check the disk, and start the node again", err)
+			return fmt.Errorf("%w; exiting because the cluster can continue without this node; "+
+				"check the disk and restart the node", err)
 		}
 	}
 	return nil
@@ -102,7 +102,7 @@ func (g *StallGuard) othersCanContinue(ctx context.Context) bool {
 func (g *StallGuard) handleSyncMajority(ctx context.Context, request syncRequest) (rpc.None, error) {
 	known := slices.DeleteFunc(g.cluster.Voters(), func(id string) bool { return !slices.Contains(request.Voters, id) })
 	if !enoughSucceed(ctx, g, known, request.Majority, callSync, rpc.None{}) {
-		return rpc.None{}, errors.New("no majority of the voters has confirmed a write to its disk")
+		return rpc.None{}, errors.New("disk write was not confirmed by a quorum of voters")
 	}
 	return rpc.None{}, nil
 }

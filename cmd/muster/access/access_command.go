@@ -16,13 +16,13 @@ import (
 func Access(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "access SERVICE",
-		Short: "Show who has connected to a service, and who would be refused",
-		Long: `Show who has connected to the instances of a service in the last 24 hours, and what the access rules
-mean for each caller. A caller without an identity is shown by its address. It needs the permission to write the
+		Short: "Show a service's recent callers and whether they are allowed",
+		Long: `Show the callers that have connected to a service's instances in the last 24 hours, and how the access
+rules apply to each. Callers without an identity are listed by address. This command requires write permission on the
 service.
 
-Only instances with an identity know their callers. They report a new one within seconds, and forget all when they
-restart.`,
+Only instances with an identity track their callers. They report a new caller within seconds, and lose their list of
+callers when they restart.`,
 		Example:           `  muster access payments`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
@@ -38,7 +38,7 @@ func showAccess(r apiclient.Response[api.ServiceAccess]) string {
 	for _, c := range a.Callers {
 		connection := "mutual TLS"
 		if c.Name == "" {
-			connection = "plain"
+			connection = "plaintext"
 		}
 		verdict := strings.ReplaceAll(string(c.Access), "_", " ")
 		rows = append(rows, []string{cmp.Or(c.Name, c.Address), connection, c.Age.String() + " ago", verdict})
@@ -53,10 +53,10 @@ func showAccess(r apiclient.Response[api.ServiceAccess]) string {
 		problems = append(problems, "these nodes did not respond: "+firstFew(a.MissingNodes))
 	}
 	for _, problem := range problems {
-		fmt.Fprintf(&text, "The list is incomplete, because %s.\n", problem)
+		fmt.Fprintf(&text, "The list is incomplete because %s.\n", problem)
 	}
 	if len(problems) == 0 && a.Period > 0 {
-		fmt.Fprintf(&text, "The list has all callers of the last %s.\n", a.Period)
+		fmt.Fprintf(&text, "The list includes all callers from the last %s.\n", a.Period)
 	}
 	return text.String()
 }

@@ -21,11 +21,11 @@ func Allow(p *cli.Program) *cobra.Command {
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "allow SERVICE CALLER...",
-		Short: "Say who may call a service",
-		Long: `Add callers to those that may call a service, or remove them. A caller is an identity, or a prefix
-followed by *. Only an operator may do that.
+		Short: "Allow callers to reach a service",
+		Long: `Add callers to a service's allow list, or remove them from it. Each caller is an identity, or a prefix
+followed by *. This command requires operator permission.
 
-The list has no effect before 'muster enforce SERVICE on'. After that, a caller that is removed loses its open
+The list has no effect until you run 'muster enforce SERVICE on'. From then on, removing a caller also closes its open
 connections.`,
 		Example: `  muster allow payments shop 'billing*'
   muster allow payments shop --remove`,
@@ -47,7 +47,7 @@ connections.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&remove, "remove", false, "remove the callers")
+	cmd.Flags().BoolVar(&remove, "remove", false, "remove the callers from the allow list instead of adding them")
 	return cmd
 }
 
@@ -58,12 +58,12 @@ func removeCallers(p *cli.Program, rules *registry.Access, callers []string) {
 		if n := slices.Index(rules.Allow, registry.FoldName(caller)); n >= 0 {
 			rules.Allow = slices.Delete(rules.Allow, n, n+1)
 		} else {
-			p.Hintf("warning: %s was not in the list", caller)
+			p.Hintf("warning: %s was not in the allow list", caller)
 		}
 	}
 	for _, caller := range callers {
 		if rules.Allows(registry.FoldName(caller)) {
-			p.Hintf("warning: a prefix still allows %s", caller)
+			p.Hintf("warning: %s is still allowed by a wildcard entry", caller)
 		}
 	}
 }
@@ -100,9 +100,9 @@ func showRules(service string, rules *registry.Access) string {
 	if rules.IsEmpty() {
 		return service + " has no access rules.\n"
 	}
-	allowed := cmp.Or(strings.Join(rules.Allow, ", "), "nobody")
+	allowed := cmp.Or(strings.Join(rules.Allow, ", "), "no callers")
 	if rules.Enforced() {
-		return fmt.Sprintf("%s allows %s. This is enforced.\n", service, allowed)
+		return fmt.Sprintf("%s allows %s. The rules are enforced.\n", service, allowed)
 	}
-	return fmt.Sprintf("%s allows %s. This is not enforced, so others can call it too.\n", service, allowed)
+	return fmt.Sprintf("%s allows %s. The rules are not enforced, so any caller can reach it.\n", service, allowed)
 }

@@ -24,20 +24,21 @@ func Enforce(p *cli.Program) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "enforce SERVICE on|off",
-		Short: "Refuse the callers of a service that are not allowed",
-		Long: `With on, the instances of a service accept only the callers of 'muster allow', and callers skip
-instances without an identity. Only an operator may do that. The command waits up to 5 seconds until instances and
-callers have confirmed the change.
+		Short: "Turn enforcement of a service's access rules on or off",
+		Long: `Turn enforcement of a service's access rules on or off. While it is on, the service's instances accept
+only the callers added with 'muster allow', and callers skip instances that have no identity. This command requires
+operator permission. It waits up to 5 seconds for instances and callers to acknowledge the change.
 
-Unless it is forced, on fails if a healthy instance has no identity or has not reported its callers, or if a caller of
-the last 24 hours would be refused. Callers that are refused already do not count. 'muster access' shows all that.`,
+Without --force, enforcement is not turned on if a healthy instance has no identity or has not reported its callers, or
+if a caller seen in the last 24 hours would be refused. Callers that are already being refused are ignored. Run
+'muster access' to check these conditions.`,
 		Example:           `  muster enforce payments on`,
 		Args:              cli.ExactArgs("SERVICE", "on|off"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			on := args[1] == "on"
 			if !on && args[1] != "off" {
-				return cli.Usagef("the last argument must be on or off, not %q", args[1])
+				return cli.Usagef("invalid argument %q: must be on or off", args[1])
 			}
 			return changeAccess(cmd.Context(), p, args[0], func(rules *registry.Access) error {
 				turnsOn := on && !rules.Enforce
@@ -61,8 +62,9 @@ func CheckRulesOfFile(ctx context.Context, p *cli.Program, service string, old, 
 		return nil
 	}
 	if old.Enforced() {
-		return fmt.Errorf("%w: nothing was changed, because the file would open %s to all callers; "+
-			"add 'enforce: true' to its access, or run 'muster enforce %[2]s off' first", fault.ErrConflict, service)
+		return fmt.Errorf("%w: nothing was changed because the file would open %s to all callers; "+
+			"add 'enforce: true' to its access section, or run 'muster enforce %[2]s off' first",
+			fault.ErrConflict, service)
 	}
 	advice := fmt.Sprintf("first run 'muster allow %s CALLER...' and 'muster enforce %[1]s on --force'", service)
 	err := checkEnforceable(ctx, p, service, next, advice)
@@ -92,12 +94,12 @@ func checkEnforceable(
 		problems = append(problems, "these callers would be refused: "+firstFew(refused))
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("%w: nothing was changed, because %s; see 'muster access %s', or %s",
+		return fmt.Errorf("%w: nothing was changed because %s; see 'muster access %s', or %s",
 			fault.ErrConflict, strings.Join(problems, "; "), service, advice)
 	}
 	if period := time.Duration(access.Period); period > 0 && period < api.CallerRetention {
-		p.Hintf("warning: only the callers of %s in the last %s are known; one that calls less often may be refused, "+
-			"and so may one that began a few seconds ago", service, access.Period)
+		p.Hintf("warning: the known callers of %s cover only the last %s; infrequent callers, "+
+			"and callers that started in the last few seconds, may be refused", service, access.Period)
 	}
 	return nil
 }
@@ -107,7 +109,7 @@ func checkEnforceable(
 func warnIfNotFollowed(ctx context.Context, p *cli.Program, service string) {
 	access, err := cli.Fetch(ctx, &p.Connection, apiclient.GetAccess(service, apiclient.Query{}))
 	if err != nil {
-		p.Hintf("warning: can't tell whether all instances follow the rules: %s", cli.ErrorMessage(err))
+		p.Hintf("warning: failed to verify that all instances enforce the rules: %s", cli.ErrorMessage(err))
 	}
 	for _, problem := range instanceProblems(&access) {
 		p.Hintf("warning: %s", problem)
@@ -117,11 +119,12 @@ func warnIfNotFollowed(ctx context.Context, p *cli.Program, service string) {
 func instanceProblems(a *api.ServiceAccess) []string {
 	problems := unknownCallers(a)
 	if len(a.Expired) > 0 {
-		const problem = "these instances have lost the registry, and keep their old rules if they still run: "
+		const problem = "these instances lost contact with the registry " +
+			"and, if still running, are using their old rules: "
 		problems = append(problems, problem+firstFew(a.Expired))
 	}
 	if n := slices.IndexFunc(a.NotReported, isFromOtherSite); n >= 0 {
-		const problem = "the copies from %s follow the rules of that site; run 'muster access %s' there"
+		const problem = "instances copied from site %s follow that site's rules; run 'muster access %s' there"
 		problems = append(problems, fmt.Sprintf(problem, sitecopy.Site(a.NotReported[n]), a.Service))
 	}
 	return problems
@@ -130,17 +133,17 @@ func instanceProblems(a *api.ServiceAccess) []string {
 // unknownCallers says why the list of callers may be incomplete.
 func unknownCallers(a *api.ServiceAccess) (problems []string) {
 	if len(a.WithoutIdentity) > 0 {
-		const problem = "these instances have no identity, and accept everybody: "
+		const problem = "these instances have no identity and accept any caller: "
 		problems = append(problems, problem+firstFew(a.WithoutIdentity))
 	}
 	if len(a.Exposed) > 0 {
-		const problem = "the applications of these instances listen on the network instead of only on loopback, " +
-			"so they accept everybody, and will not restart under enforced rules: "
+		const problem = "the applications behind these instances listen on a non-loopback address, " +
+			"so they accept any caller and will fail to restart while the rules are enforced: "
 		problems = append(problems, problem+firstFew(a.Exposed))
 	}
 	if notReported := slices.DeleteFunc(slices.Clone(a.NotReported), isFromOtherSite); len(notReported) > 0 {
 		const problem = "these instances have not reported their callers " +
-			"(they are new, or do TLS themselves and follow no rules): "
+			"(they are either new, or terminate TLS themselves and ignore the rules): "
 		problems = append(problems, problem+firstFew(notReported))
 	}
 	return problems

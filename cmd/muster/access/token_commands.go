@@ -18,7 +18,7 @@ import (
 
 // Token returns the command 'muster token'.
 func Token(p *cli.Program) *cobra.Command {
-	return cli.CommandGroup("token", "Create, list and revoke the tokens of a secure cluster",
+	return cli.CommandGroup("token", "Create, list and revoke tokens in a secure cluster",
 		tokenCreate(p), tokenList(p), tokenRevoke(p))
 }
 
@@ -27,12 +27,12 @@ func tokenCreate(p *cli.Program) *cobra.Command {
 	var services []string
 	cmd := &cobra.Command{
 		Use:   "create NAME",
-		Short: "Create a token, and print its secret once",
-		Long: `Create a token, and print its secret. The cluster keeps only a hash, so the secret can't be shown again.
-The standard output has nothing else, so you can send it to a file.
+		Short: "Create a token and print its secret",
+		Long: `Create a token and print its secret. The cluster stores only a hash, so the secret cannot be shown again.
+Nothing else is written to standard output, so you can redirect it to a file.
 
-NAME identifies the client in the history and in logs. To rotate a token, create another with the same name, write it
-to the token file of the client, and run 'muster token revoke --old NAME'.`,
+NAME identifies the client in the history and in logs. To rotate a token, create a new one with the same name, write it
+to the client's token file, and run 'muster token revoke --old NAME'.`,
 		Example: `  muster token create shop --service shop --read 'pay*' > shop.token
   muster token create prometheus --metrics --read '*' --expires 30d`,
 		Args: cli.ExactArgs("NAME"),
@@ -46,7 +46,7 @@ to the token file of the client, and run 'muster token revoke --old NAME'.`,
 			call := apiclient.CreateToken(r)
 			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.CreatedToken]) string {
 				t := response.Body
-				p.Hintf("created the token %s of %s (permissions: %s; expires: %s)",
+				p.Hintf("created token %s for %s (permissions: %s; expires: %s)",
 					t.ID, t.Name, showPermissions(t.Permissions), showExpiry(t.ExpiresAt))
 				return t.Secret + "\n"
 			})
@@ -55,26 +55,27 @@ to the token file of the client, and run 'muster token revoke --old NAME'.`,
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.StringSliceVar(&services, "service", nil,
-		"`service` that runs with the token; short for --write and --identity with this name, and --checks")
+		"`service` that will use the token; shorthand for --write SERVICE --identity SERVICE --checks")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Read), "read", nil,
-		"`service` that the token may read, or a prefix with *; can be repeated")
+		"`service` that the token may read, or a prefix followed by *; can be repeated")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Write), "write", nil,
-		"`service` that the token may read and change, like --read")
+		"`service` that the token may read and modify, or a prefix followed by *; can be repeated")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Identity), "identity", nil,
-		"`service` whose certificates the token may get, like --read")
-	flags.BoolVar(&r.Permissions.Checks, "checks", false, "allow instances with health checks that the nodes run")
-	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading the metrics and the events of the cluster")
+		"`service` for which the token may request certificates, or a prefix followed by *; can be repeated")
+	flags.BoolVar(&r.Permissions.Checks, "checks", false,
+		"allow registering instances with health checks that are run by the nodes")
+	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading metrics and cluster events")
 	flags.BoolVar(&r.Permissions.Backup, "backup", false, "allow saving snapshots")
-	flags.BoolVar(&r.Permissions.Operator, "operator", false, "allow everything")
+	flags.BoolVar(&r.Permissions.Operator, "operator", false, "grant all permissions")
 	flags.Var((*cli.Lifetime)(&r.ExpiresIn), "expires",
-		"how long the token lasts, such as 30d (default until it is revoked)")
+		"lifetime of the token, such as 30d (default no expiry)")
 	return cmd
 }
 
 func tokenList(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "list",
-		Short: "List the tokens with their permissions",
+		Short: "List tokens and their permissions",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			call := apiclient.ListTokens()
@@ -95,11 +96,12 @@ func tokenRevoke(p *cli.Program) *cobra.Command {
 	var name string
 	cmd := &cobra.Command{
 		Use:   "revoke (ID | --old NAME)",
-		Short: "Revoke a token, and end its watches",
-		Long: `Revoke the token with an id from 'muster token list'. Each node that reaches the leader refuses it
-within a second, and ends its watches and long polls. Its instances stay registered until their leases expire.
+		Short: "Revoke a token and close its watches",
+		Long: `Revoke a token by its ID, as shown by 'muster token list'. Within a second, every node that can reach the
+leader rejects the token and closes its watches and long polls. Instances registered with the token remain registered
+until their leases expire.
 
---old is the last step of a rotation. It fails if no newer token has replaced an old one.`,
+Use --old as the last step of a token rotation. It fails unless a newer token with the same name exists.`,
 		Example: `  muster token revoke 7083817c0a522cda
   muster token revoke --old shop`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -107,7 +109,7 @@ within a second, and ends its watches and long polls. Its instances stay registe
 				return cli.ExactArgs("ID")(cmd, args)
 			}
 			if len(args) > 0 {
-				return cli.Usagef("use either ID or --old")
+				return cli.Usagef("ID and --old are mutually exclusive")
 			}
 			return nil
 		},
@@ -117,7 +119,7 @@ within a second, and ends its watches and long polls. Its instances stay registe
 			}
 			// An invalid argument may be the secret, which must not appear in a URL or an error.
 			if !auth.ValidID(args[0]) {
-				return cli.Usagef("ID must be the 16 hexadecimal digits that 'muster token list' shows")
+				return cli.Usagef("invalid token ID: must be 16 hexadecimal digits, as shown by 'muster token list'")
 			}
 			call := apiclient.RevokeToken(args[0])
 			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.Token]) string {
@@ -138,11 +140,11 @@ func revokeOld(ctx context.Context, p *cli.Program, name string) error {
 	// The list has the tokens of a name from the oldest to the newest.
 	tokens := slices.DeleteFunc(list.Tokens, func(t api.Token) bool { return t.Name != name })
 	if len(tokens) < 2 {
-		return cli.WithStatus(cli.ExitNotFound, fmt.Errorf("nothing was revoked, because this name has %s; "+
-			"create the new one first, and see 'muster token list'", cli.CountOf(len(tokens), "token")))
+		return cli.WithStatus(cli.ExitNotFound, fmt.Errorf("nothing was revoked: found %s with this name; "+
+			"create the replacement token first, or check 'muster token list'", cli.CountOf(len(tokens), "token")))
 	}
 	if newest := tokens[len(tokens)-1]; hasExpired(newest.ExpiresAt) {
-		return fmt.Errorf("%w: nothing was revoked, because the newest token has expired; create another one first",
+		return fmt.Errorf("%w: nothing was revoked because the newest token has expired; create a new one first",
 			fault.ErrConflict)
 	}
 
@@ -150,7 +152,7 @@ func revokeOld(ctx context.Context, p *cli.Program, name string) error {
 	var text strings.Builder
 	for _, t := range revoked.Tokens {
 		if _, err := cli.Fetch(ctx, &p.Connection, apiclient.RevokeToken(t.ID)); err != nil {
-			return fmt.Errorf("revoke the token %s: %w", t.ID, err)
+			return fmt.Errorf("revoke token %s: %w", t.ID, err)
 		}
 		text.WriteString(showRevoked(t))
 	}
@@ -158,7 +160,7 @@ func revokeOld(ctx context.Context, p *cli.Program, name string) error {
 }
 
 func showRevoked(t api.Token) string {
-	return fmt.Sprintf("revoked the token %s of %s\n", t.ID, t.Name)
+	return fmt.Sprintf("revoked token %s for %s\n", t.ID, t.Name)
 }
 
 func showPermissions(r auth.Permissions) string {

@@ -13,10 +13,10 @@ import (
 func ExactArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) < len(names) {
-			return Usagef("%s is missing: %s", strings.Join(names[len(args):], " and "), UsageLine(cmd))
+			return Usagef("missing %s; usage: %s", strings.Join(names[len(args):], " and "), UsageLine(cmd))
 		}
 		if len(args) > len(names) {
-			return Usagef("unexpected argument %q: %s", args[len(names)], UsageLine(cmd))
+			return Usagef("unexpected argument %q; usage: %s", args[len(names)], UsageLine(cmd))
 		}
 		for i, arg := range args {
 			isName := names[i] == "SERVICE" || names[i] == "ID"
@@ -48,7 +48,7 @@ func UsageLine(cmd *cobra.Command) string {
 // refuses.
 func InvalidName(argument, value string) error {
 	const characters = "A-Z a-z 0-9 . _ : - /"
-	return Usagef("%s: %q is not a valid name: use 1 to %d characters of %s, not starting with a dot",
+	return Usagef("%s: %q is not a valid name: must be 1 to %d characters from %s and must not start with a dot",
 		argument, value, registry.MaxNameBytes, characters)
 }
 

@@ -35,7 +35,7 @@ func (p *Program) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 	}
 	text, err := ReadInput(path)
 	if err != nil {
-		return nil, Usagef("read the configuration file: %w", err)
+		return nil, Usagef("read configuration file: %w", err)
 	}
 	c := &configFile{path: path, shared: shared, lines: map[string]int{}, values: map[string]any{}}
 	if err := c.parse(text); err != nil {
@@ -74,7 +74,7 @@ func (c *configFile) parse(text []byte) error {
 func (c *configFile) add(key, node *yaml.Node) error {
 	name := key.Value
 	if line, duplicate := c.lines[name]; duplicate {
-		return fmt.Errorf("line %d: %s is already set in line %d", key.Line, name, line)
+		return fmt.Errorf("line %d: %s is already set on line %d", key.Line, name, line)
 	}
 	c.keys = append(c.keys, name)
 	c.lines[name] = key.Line
@@ -99,7 +99,7 @@ func configValue(n *yaml.Node) (any, error) {
 		list := make([]string, 0, len(n.Content))
 		for _, item := range n.Content {
 			if item.Kind != yaml.ScalarNode {
-				return nil, errors.New("a list can only contain single values")
+				return nil, errors.New("list items must be scalar values")
 			}
 			list = append(list, item.Value)
 		}
@@ -108,7 +108,7 @@ func configValue(n *yaml.Node) (any, error) {
 		m := make(KeyValues, len(n.Content)/2)
 		for i := 0; i < len(n.Content); i += 2 {
 			if n.Content[i+1].Kind != yaml.ScalarNode {
-				return nil, errors.New("a map can only contain single values")
+				return nil, errors.New("map values must be scalars")
 			}
 			if err := m.add(n.Content[i].Value, n.Content[i+1].Value); err != nil {
 				return nil, err
@@ -145,14 +145,15 @@ func (c *configFile) selectKeys(cmd *cobra.Command) error {
 			continue
 		}
 		if cmd.Flags().Lookup(key) != nil {
-			return Usagef("%s: --%s works only on the command line of '%s'", c.position(key), key, cmd.CommandPath())
+			return Usagef("%s: --%s can only be set on the command line for '%s'",
+				c.position(key), key, cmd.CommandPath())
 		}
 		similar := strings.ToLower(strings.ReplaceAll(key, "_", "-"))
 		if isKnown(similar) {
-			return Usagef("%s: unknown key, did you mean %s?", c.position(key), similar)
+			return Usagef("%s: unknown key; did you mean %s?", c.position(key), similar)
 		}
-		return Usagef("%s: unknown key; the keys are the long names of settings; "+
-			"'muster --help' says which flags those are", c.position(key))
+		return Usagef("%s: unknown key; keys must be long flag names; "+
+			"see 'muster --help' for the flags that can be set in a file", c.position(key))
 	}
 	return nil
 }

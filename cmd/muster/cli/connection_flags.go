@@ -39,13 +39,13 @@ type ConnectionFlags struct {
 func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
 	c.Format = Choice{Value: FormatTable, Allowed: []string{FormatTable, FormatJSON, FormatYAML}}
 	flags.StringSliceVar(&c.Addr, "addr", []string{apiclient.DefaultAddr},
-		"addresses of nodes or load balancers; HTTPS with --ca-file or --tls-dir")
+		"addresses of nodes or load balancers; HTTPS is used if --ca-file or --tls-dir is set")
 	flags.VarP(&c.Format, "format", "o", "output format")
 	flags.DurationVar(&c.Timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
 	flags.StringVar(&c.Credentials.TokenFile, "token-file", "",
-		"file with a token for a secure cluster; or set "+apiclient.EnvToken)
+		"file containing a token for a secure cluster; alternatively, set "+apiclient.EnvToken)
 	flags.StringVar(&c.Credentials.CAFile, "ca-file", "", "CA certificate of a secure cluster (ca.crt)")
-	flags.StringVar(&c.Credentials.TLSDir, "tls-dir", "", "directory with the certificate of an operator, and ca.crt")
+	flags.StringVar(&c.Credentials.TLSDir, "tls-dir", "", "directory containing an operator certificate and ca.crt")
 }
 
 // SetLongRunning marks a command that runs until it is stopped. Many machines run such a command with

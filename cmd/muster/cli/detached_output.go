@@ -41,7 +41,7 @@ func (p *Program) flushOutput() {
 
 // ReportLostLines is a [nonblocking.LossReport] for commands that print plain text.
 func ReportLostLines(w io.Writer, lines int) {
-	fmt.Fprintf(w, "muster: %s of output could not be written\n", CountOf(lines, "line"))
+	fmt.Fprintf(w, "muster: failed to write %s of output\n", CountOf(lines, "line"))
 }
 
 // UntilClosed returns a context that also ends when the other end of a pipe is closed. Without it,

@@ -1,8 +1,8 @@
-// Package cli has what all commands of muster share: the streams of the program, the common flags,
-// settings from the environment and from a file, the checks of arguments, requests to a cluster,
-// the output and the exit status.
+// Package cli contains the code shared by all muster commands: standard streams, global flags,
+// settings from the environment and the configuration file, argument validation, requests to the
+// cluster, output formatting and exit statuses.
 //
-// It imports no package with commands, and it does not link the server.
+// It does not import any command package or link the server.
 //
 // This package is part of the command line. It is not a stable API.
 package cli

@@ -86,14 +86,20 @@ func ExitStatus(err error) int {
 
 // ErrorMessage returns the message for users, with a hint what to do if it is not obvious.
 func ErrorMessage(err error) string {
+	if hinted, ok := errors.AsType[*hintError](err); ok {
+		return hinted.Error()
+	}
 	if problem, ok := errors.AsType[*api.Problem](err); ok {
 		if problem.Code != "" && problem.Detail != "" {
-			return problem.Detail
+			return problem.Detail + permissionHint(problem.Needs)
 		}
+	}
+	if denied, ok := errors.AsType[*api.PermissionError](err); ok {
+		return err.Error() + permissionHint(denied.Permission.On(denied.Service))
 	}
 	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
 	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok && !wrongTLS {
-		return err.Error() + ": " + unreachableAdvice(packagedSettings, listeningAddresses())
+		return err.Error() + "; " + unreachableAdvice(packagedSettings, listeningAddresses())
 	}
 	return strings.TrimSpace(err.Error())
 }

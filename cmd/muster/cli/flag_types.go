@@ -73,7 +73,7 @@ func (kv KeyValues) Set(text string) error {
 
 func (kv KeyValues) add(key, value string) error {
 	if earlier, ok := kv[key]; ok && earlier != value {
-		return fmt.Errorf("the key %s already has the value %q", key, earlier)
+		return fmt.Errorf("key %s is already set to %q", key, earlier)
 	}
 	kv[key] = value
 	return nil
@@ -103,8 +103,8 @@ var validDomain = regexp.MustCompile(`^[\w-]{1,63}(\.[\w-]{1,63})*\.?$`)
 // Set implements pflag.Value.
 func (d *DomainNames) Set(text string) error {
 	if len(text) > maxDomainBytes || !validDomain.MatchString(text) {
-		return fmt.Errorf("must be a name such as muster.example.com, without a port or *, and at most %d bytes long",
-			maxDomainBytes)
+		return fmt.Errorf("must be a domain name such as muster.example.com, "+
+			"at most %d bytes long and without a port or wildcard", maxDomainBytes)
 	}
 	*d = append(*d, strings.ToLower(strings.TrimSuffix(text, ".")))
 	return nil
@@ -118,8 +118,8 @@ func (d *DomainNames) String() string { return strings.Join(*d, ",") }
 
 // The help of flags that several commands have.
 const (
-	AllowedHostHelp = "domain `name` that requests without TLS may have in the header Host; can be repeated"
-	DNSDomainHelp   = "further `domain` that DNS answers for, besides muster and consul; can be repeated"
+	AllowedHostHelp = "domain `name` to accept in the Host header of plaintext requests; can be repeated"
+	DNSDomainHelp   = "`domain` to serve over DNS in addition to muster and consul; can be repeated"
 )
 
 // Networks is a flag for a list of networks. An address stands for a network with only this
@@ -154,12 +154,12 @@ func parseNetwork(text string) (netip.Prefix, error) {
 	}
 	network, err := netip.ParsePrefix(text)
 	if err != nil {
-		return netip.Prefix{}, fmt.Errorf("%q is neither a network such as 10.0.0.0/8 or fd00::/8, nor an address",
+		return netip.Prefix{}, fmt.Errorf("%q is not an IP address or a CIDR range such as 10.0.0.0/8 or fd00::/8",
 			text)
 	}
 	if network.Masked() != network {
-		return netip.Prefix{}, fmt.Errorf("%s is an address with a prefix length: "+
-			"use %s for the network, or %s for the address",
+		return netip.Prefix{}, fmt.Errorf("%s has host bits set; "+
+			"use %s for the network, or %s for the single address",
 			text, network.Masked(), network.Addr())
 	}
 	return network, nil

@@ -21,8 +21,8 @@ type LogFlags struct {
 func (l *LogFlags) AddTo(flags *pflag.FlagSet, level string) {
 	l.level = Choice{Value: level, Allowed: []string{"debug", "info", "warn", "error"}}
 	l.format = Choice{Value: "text", Allowed: []string{"text", "json"}}
-	flags.Var(&l.level, "log-level", "lowest level that is logged")
-	flags.Var(&l.format, "log-format", "format of the log")
+	flags.Var(&l.level, "log-level", "minimum log level")
+	flags.Var(&l.format, "log-format", "log output format")
 }
 
 // NewLogger returns a logger with the level and the format of the flags.
@@ -44,7 +44,7 @@ func (l *LogFlags) newHandler(w io.Writer) slog.Handler {
 // ReportLost is a [nonblocking.LossReport] in the format of the log.
 // The report has the level error, because the lost lines may have been errors.
 func (l *LogFlags) ReportLost(w io.Writer, lines int) {
-	slog.New(l.newHandler(w)).Error("some lines of the log could not be written", "lines", lines)
+	slog.New(l.newHandler(w)).Error("failed to write log lines", "lines", lines)
 }
 
 // MuteErrors turns the log off if --log-level is error. With a lower level, it changes nothing.

@@ -73,7 +73,7 @@ func (p *Program) WithService(ctx context.Context, name string, use func(Service
 func (p *Program) HintIneffectiveShares(s Service, split registry.Split) {
 	for _, version := range slices.Sorted(maps.Keys(split)) {
 		if split[version] > 0 && s.Healthy[version] == 0 {
-			p.Hintf("warning: version %q has no healthy instance, so the others get its share", version)
+			p.Hintf("warning: version %q has no healthy instances, so its share goes to the other versions", version)
 		}
 	}
 
@@ -90,9 +90,9 @@ func (p *Program) HintIneffectiveShares(s Service, split registry.Split) {
 	}
 	restHasNoInstance := unlisted == 0 && split.Rest() > 0
 	if withShare == 0 && withoutShare > 0 {
-		p.Hintf("warning: the versions with a share of 0 still get calls, because no other one is healthy")
+		p.Hintf("warning: versions with a 0%% share still receive traffic because no other version is healthy")
 	} else if withShare > 0 && restHasNoInstance {
-		p.Hintf("warning: no healthy instance is left for the other %g%%, so the versions above 0 get all calls",
-			split.Rest())
+		p.Hintf("warning: no healthy instances are available for the remaining %g%%, "+
+			"so all traffic goes to the versions with a nonzero share", split.Rest())
 	}
 }

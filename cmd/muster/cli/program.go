@@ -104,9 +104,9 @@ func CommandGroup(name, short string, subcommands ...*cobra.Command) *cobra.Comm
 		Args:  cobra.ArbitraryArgs,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return Usagef("the subcommand is missing: %s", JoinOr(names))
+				return Usagef("missing subcommand; use %s", JoinOr(names))
 			}
-			return Usagef("unknown subcommand %q: use %s", args[0], JoinOr(names))
+			return Usagef("unknown subcommand %q; use %s", args[0], JoinOr(names))
 		},
 	}
 	cmd.AddCommand(subcommands...)

@@ -20,7 +20,7 @@ func (p *Program) RecentCalls(ctx context.Context, service string) []api.Service
 	}
 	list, err := Fetch(ctx, &p.Connection, apiclient.ListCalls(service, callreport.RecentWindow))
 	if err != nil {
-		p.Hintf("the calls could not be read: %s", ErrorMessage(err))
+		p.Hintf("failed to fetch call statistics: %s", ErrorMessage(err))
 	}
 	p.HintMissingReports(list)
 
@@ -38,6 +38,6 @@ func (p *Program) RecentCalls(ctx context.Context, service string) []api.Service
 // calls.
 func (p *Program) HintMissingReports(list api.CallList) {
 	if len(list.MissingNodes) > 0 {
-		p.Hintf("calls may be missing: no response from %s", strings.Join(list.MissingNodes, ", "))
+		p.Hintf("call statistics may be incomplete: no response from %s", strings.Join(list.MissingNodes, ", "))
 	}
 }

@@ -48,5 +48,5 @@ func Send[T any](ctx context.Context, p *Program, call apiclient.Call[T], show S
 
 // AddConsistentFlag adds --consistent, which asks for a linearizable read.
 func AddConsistentFlag(flags *pflag.FlagSet, value *bool) {
-	flags.BoolVar(value, "consistent", false, "include every write that was acknowledged before (linearizable read)")
+	flags.BoolVar(value, "consistent", false, "use a linearizable read, which reflects all acknowledged writes")
 }

@@ -40,7 +40,7 @@ func (v strictValue) Set(text string) error {
 	case isInteger(v):
 		n, ok := new(big.Int).SetString(text, 10) // The flag checks the range.
 		if !ok {
-			return errors.New("must be a whole decimal number")
+			return errors.New("must be a decimal integer")
 		}
 		return v.Value.Set(n.String())
 	case isCommaList(v):
@@ -53,7 +53,7 @@ func (v strictValue) setList(text string) error {
 	for element := range strings.SplitSeq(text, ",") {
 		words := strings.Fields(element)
 		if len(words) != 1 || strings.Contains(element, `"`) {
-			return errors.New("must be a list with commas, without quotes and without empty elements")
+			return errors.New("must be a comma-separated list without quotes or empty elements")
 		}
 		if err := v.Value.Set(words[0]); err != nil {
 			return err
@@ -100,7 +100,7 @@ func refuseZeros(flags *pflag.FlagSet) (err error) {
 		}
 		allowsZero := f.Annotations[zeroAllowedFlag] != nil
 		if isZeroNumber(f.Value) && !allowsZero {
-			hint := cmp.Or(strings.Join(f.Annotations[zeroHint], " "), "omit it to get the default")
+			hint := cmp.Or(strings.Join(f.Annotations[zeroHint], " "), "omit it to use the default")
 			err = Usagef("--%s must not be 0; %s", f.Name, hint)
 		}
 	})

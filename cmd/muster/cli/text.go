@@ -81,11 +81,18 @@ func ShowDrain(result *api.DrainResult) string {
 	if result == nil {
 		return ""
 	}
-	summary := fmt.Sprintf("acknowledged by %d, not acknowledged by %d", result.Confirmed, len(result.Unconfirmed))
+	watchers := result.Confirmed + len(result.Unconfirmed)
+	summary := fmt.Sprintf("acknowledged by %d of %s", result.Confirmed, CountOf(watchers, "watcher"))
+	switch {
+	case watchers == 0:
+		summary = "no watchers to wait for"
+	case len(result.Unconfirmed) > 0:
+		summary += "; no acknowledgement from:"
+	}
 	text := strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
 	isNode := func(name string) bool { return strings.HasPrefix(name, drain.NodePrefix) }
 	if slices.ContainsFunc(result.Unconfirmed, isNode) {
-		text += "a node in this list is unreachable or has just started, so its clients are unknown\n"
+		text += "a node listed above is unreachable or has just started, so its clients are unknown\n"
 	}
 	return text
 }

@@ -28,26 +28,27 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	_ = yaml.Unmarshal(text, &settings)
 	address := cmp.Or(settings.Advertised, settings.Bound, apiclient.DefaultAddr)
 
-	const credentials = "--tls-dir with the directory of an operator, or --ca-file and --token-file"
-	const status = "'systemctl status muster' shows whether it runs"
+	const credentials = "either --tls-dir (an operator's TLS directory) or --ca-file and --token-file"
+	const status = "check that it is running with 'systemctl status muster'"
 	switch {
 	case settings.TLSDir != "":
-		return fmt.Sprintf("this machine has a secure node: use --addr %s, and %s; %s", address, credentials, status)
+		return fmt.Sprintf("a secure node is configured on this machine; use --addr %s with %s; %s",
+			address, credentials, status)
 	case address != apiclient.DefaultAddr:
-		return fmt.Sprintf("this machine has a node: use --addr %s; %s", address, status)
+		return fmt.Sprintf("a node is configured on this machine; use --addr %s; %s", address, status)
 	}
 	defaultPort := netip.MustParseAddrPort(apiclient.DefaultAddr).Port()
 	for _, l := range listening {
 		coversDefault := l.String() == apiclient.DefaultAddr || l.Addr().IsUnspecified()
 		if l.Port() == defaultPort && !coversDefault {
-			return fmt.Sprintf("this machine seems to run a node: use --addr %s, and if it is secure, %s",
+			return fmt.Sprintf("a node appears to be running on this machine; use --addr %s and, if it is secure, %s",
 				l, credentials)
 		}
 	}
 	if text != nil {
-		return "set the addresses of the nodes with --addr; if this machine is a node, " + status
+		return "set the node addresses with --addr; if this machine hosts a node, " + status
 	}
-	return "start a cluster with 'muster dev', or set the addresses of its nodes with --addr"
+	return "start a cluster with 'muster dev', or point --addr at an existing one"
 }
 
 // listeningAddresses returns where this machine listens for TCP.

@@ -40,7 +40,7 @@ func completeNode(p *cli.Program) cobra.CompletionFunc {
 func Cluster(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster",
-		Short: "Show the nodes of the cluster and the state of Raft",
+		Short: "Show the cluster's nodes and Raft state",
 		Args:  cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return cli.Send(cmd.Context(), p, apiclient.GetCluster(), showCluster)
@@ -84,24 +84,24 @@ func clusterInit(p *cli.Program) *cobra.Command {
 	var force bool
 	cmd := &cobra.Command{
 		Use:   "init",
-		Short: "Form a new cluster of the nodes that wait for one",
-		Long: `Form a new, empty cluster of the nodes that wait for one and have found each other, whatever
---bootstrap-expect says. It can be sent to any of them. Read replicas join afterwards.
+		Short: "Bootstrap a new cluster from the nodes that are waiting to form one",
+		Long: `Bootstrap a new, empty cluster from the waiting nodes that have discovered each other, regardless of
+--bootstrap-expect. You can send the command to any of these nodes. Read replicas join afterwards.
 
-The command is refused if one of the nodes has seen a cluster, because that cluster may have data: start its nodes
-instead, or use 'muster recover' if most of them are lost. Use --force only if all its data is lost.`,
+The command fails if any of the nodes has seen an existing cluster, because that cluster may still hold data. Start that
+cluster's nodes instead, or use 'muster recover' if most of them are lost. Use --force only if all its data is lost.`,
 		Example: `  muster cluster init --addr http://10.0.0.1:7300`,
 		Args:    cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return cli.Send(cmd.Context(), p, apiclient.InitCluster(force), showInit)
 		},
 	}
-	cmd.Flags().BoolVar(&force, "force", false, "form a new cluster even if the nodes have seen another one")
+	cmd.Flags().BoolVar(&force, "force", false, "form a new cluster even if the nodes have seen an existing one")
 	return cmd
 }
 
 func showInit(response apiclient.Response[api.InitClusterResponse]) string {
-	return fmt.Sprintf("%s formed the new cluster %s; any other nodes join it by themselves\n",
+	return fmt.Sprintf("%s formed new cluster %s; any other nodes will join automatically\n",
 		strings.Join(response.Body.Voters, ", "), response.Body.ID)
 }
 
@@ -124,9 +124,9 @@ func ambiguousNames(nodes []api.Node) map[string]bool {
 func clusterTransfer(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "transfer [NODE]",
-		Short: "Transfer leadership to a node, or to any node",
-		Long: `Transfer leadership to a node, or to any node. NODE is its name, as 'muster cluster' shows it, or its
-Raft id.`,
+		Short: "Transfer leadership to another node",
+		Long: `Transfer leadership to NODE, or to any other node if NODE is omitted. NODE is a node name, as shown by
+'muster cluster', or a Raft ID.`,
 		Example: `  muster cluster transfer
   muster cluster transfer n2`,
 		Args:              cli.OptionalArgs("NODE"),
@@ -146,9 +146,9 @@ func clusterRemove(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "remove NODE",
 		Short: "Remove a node from the cluster permanently",
-		Long: `Remove a node from the cluster permanently. NODE is its name, as 'muster cluster' shows it, or its Raft
-id. To join again, the node needs an empty data directory. The command is refused if several nodes have the name, or
-if the cluster would lose its quorum.`,
+		Long: `Remove a node from the cluster permanently. NODE is a node name, as shown by 'muster cluster', or a Raft
+ID. A removed node can rejoin only with an empty data directory. The command fails if the name matches several nodes,
+or if the cluster would lose quorum.`,
 		Example: `  muster cluster remove n4
   muster cluster remove 01J9ZC0V5T8Q3M2W7X6Y4R1KDN`,
 		Args:              cli.ExactArgs("NODE"),
@@ -158,7 +158,7 @@ if the cluster would lose its quorum.`,
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false,
-		"remove the node even if the cluster loses its quorum and stops accepting writes")
+		"remove the node even if the cluster would lose quorum and stop accepting writes")
 	return cmd
 }
 
@@ -185,19 +185,20 @@ func clusterSummary(c api.Cluster) string {
 	var first string
 	switch {
 	case !c.Writes.Available && lacksLeader:
-		first = fmt.Sprintf("This node has had no leader since %s. Writes fail: %s.",
+		first = fmt.Sprintf("This node has had no leader since %s. Writes are failing: %s.",
 			cli.LocalTime(c.LeaderSince), c.Writes.Reason)
 	case !c.Writes.Available:
-		first = fmt.Sprintf("Writes through this node fail: %s.", c.Writes.Reason)
+		first = fmt.Sprintf("Writes through this node are failing: %s.", c.Writes.Reason)
 	case c.FailureTolerance == 1:
-		first = "The cluster works and survives the failure of 1 more node."
+		first = "The cluster is available and can tolerate 1 more node failure."
 	case c.FailureTolerance > 1:
-		first = fmt.Sprintf("The cluster works and survives the failure of %d more nodes.", c.FailureTolerance)
+		first = fmt.Sprintf("The cluster is available and can tolerate %d more node failures.", c.FailureTolerance)
 	case len(problems) > 0 || voters >= minVotersToSurviveFailure:
-		first = "The cluster works, but does not survive another failure."
+		first = "The cluster is available but cannot tolerate another node failure."
 	default:
-		first = fmt.Sprintf("The cluster works, but does not survive the failure of a node: "+
-			"it has %s, and needs %d for that.", cli.CountOf(voters, "voter"), minVotersToSurviveFailure)
+		first = fmt.Sprintf("The cluster is available but cannot tolerate a node failure: "+
+			"it has %s, and fault tolerance requires at least %d.",
+			cli.CountOf(voters, "voter"), minVotersToSurviveFailure)
 	}
 	if c.Writes.Available && c.Writes.Reason != "" {
 		problems = append(problems, strings.TrimSuffix(c.Writes.Reason, ".")+".")
@@ -214,13 +215,13 @@ func nodeProblem(n api.Node, writesAvailable bool) string {
 	}
 	switch n.Health {
 	case api.NodeStopped:
-		return condition + ". Start it again."
+		return condition + ". Restart it."
 	case api.NodeUnreachable:
 		condition += ". Start it, or check the firewall and its peer address " + n.Peer + "."
 		if !writesAvailable {
 			return condition
 		}
-		return condition + " If it is lost, replace it with a new node."
+		return condition + " If it is permanently lost, replace it with a new node."
 	case api.NodeUnhealthy:
 		return fmt.Sprintf("%s is unhealthy: %s.", n.ID, n.Problem)
 	case api.NodeCatchingUp:

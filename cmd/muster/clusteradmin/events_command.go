@@ -16,10 +16,10 @@ func clusterEvents(p *cli.Program) *cobra.Command {
 	var limit uint
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Show elections, starts, stops and failures of nodes",
-		Long: `List what happened to the cluster, the latest first: elections, starts and stops of nodes with their
-versions, nodes that were unreachable, joined or were removed. The events come from the node that has run longest, and
-begin with its start. The times are local.`,
+		Short: "Show leader elections and node starts, shutdowns and failures",
+		Long: `List cluster events, newest first: leader elections, node starts and shutdowns (with versions), and nodes
+that became unreachable, joined or were removed. The events come from the node with the longest uptime and go back to
+when that node started. Times are shown in the local time zone.`,
 		Example: `  muster cluster events --since 12h
   muster cluster events --since 22:00 --until 06:00
   muster cluster events --since 2026-09-21T02:50:00Z`,
@@ -29,9 +29,10 @@ begin with its start. The times are local.`,
 			return cli.Send(cmd.Context(), p, apiclient.GetClusterEvents(from, to, limit), showClusterEvents)
 		},
 	}
-	cmd.Flags().StringVar(&since, "since", "", "only events after this time; see 'muster why --help' for its forms")
-	cmd.Flags().StringVar(&until, "until", "", "only events up to this time")
-	cmd.Flags().UintVar(&limit, "limit", 0, "maximum number of events; 0 shows all that are kept")
+	cmd.Flags().StringVar(&since, "since", "",
+		"show only events after this time; see 'muster why --help' for the accepted formats")
+	cmd.Flags().StringVar(&until, "until", "", "show only events up to this time")
+	cmd.Flags().UintVar(&limit, "limit", 0, "maximum number of events to show; 0 shows all retained events")
 	cli.AllowZero(cmd.Flags(), "limit")
 	return cmd
 }
@@ -51,8 +52,8 @@ func showClusterEvents(response apiclient.Response[api.ClusterEventList]) string
 		}
 		rows = append(rows, []string{e.Time.Local().Format(time.RFC3339), e.Node, describeEvent(e)})
 	}
-	summary := fmt.Sprintf("%s, %s of nodes, %d after a crash\n\n",
-		cli.CountOf(elections, "election"), cli.CountOf(starts, "start"), crashes)
+	summary := fmt.Sprintf("%s, %s (%d after a crash)\n\n",
+		cli.CountOf(elections, "election"), cli.CountOf(starts, "node start"), crashes)
 	return summary + cli.Table([]string{"TIME", "NODE", "EVENT"}, rows)
 }
 
@@ -65,21 +66,21 @@ func describeEvent(e api.ClusterEvent) string {
 		case e.Cause == api.CauseTransferred:
 			return withReason(fmt.Sprintf("%s: %s transferred leadership", text, e.PreviousLeader), e.Reason)
 		case e.PreviousLeader == e.Node && e.Node != "":
-			return text + ", after it had lost the leadership"
+			return text + " after losing leadership"
 		case e.Cause == api.CauseLost:
-			return fmt.Sprintf("%s: the leader %s was lost", text, e.PreviousLeader)
+			return fmt.Sprintf("%s: previous leader %s was lost", text, e.PreviousLeader)
 		}
 		return text
 	case api.EventStarted:
 		text := "started with version " + e.Version
 		if e.PreviousVersion != "" && e.PreviousVersion != e.Version {
-			text += " instead of " + e.PreviousVersion
+			text += " (previously " + e.PreviousVersion + ")"
 		}
 		switch e.Cause {
 		case api.CauseAfterStop:
 			return fmt.Sprintf("%s; it was stopped at %s", text, cli.LocalTime(e.LastSeen))
 		case api.CauseAfterCrash:
-			return fmt.Sprintf("%s; it had announced no stop, and last responded at %s",
+			return fmt.Sprintf("%s; it did not shut down cleanly and last responded at %s",
 				text, cli.LocalTime(e.LastSeen))
 		}
 		return text
@@ -97,7 +98,7 @@ func describeEvent(e api.ClusterEvent) string {
 	case api.EventBecameVoter:
 		return "became a voter"
 	case api.EventLostVote:
-		return "lost its vote, because it was unreachable"
+		return "was demoted to non-voter because it was unreachable"
 	case api.EventRemoved:
 		return "was removed"
 	default: // from a newer server

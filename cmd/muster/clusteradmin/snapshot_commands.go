@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/fsm"
@@ -46,10 +47,10 @@ func snapshotSave(p *cli.Program) *cobra.Command {
 		Short: "Save the state of the registry to a file",
 		Long: `Save the state of the registry to a file, or write it to standard output if FILE is -.
 
-The snapshot includes every write that was acknowledged before, which needs a leader. With --stale, the first node
-that responds sends the state that it has. The snapshot is verified during the download, and a regular file is only
-replaced by a complete one. Symbolic links are followed. Pipes and devices receive the data as it arrives, so check
-the exit status. --timeout limits how long the node may send nothing.`,
+By default, the snapshot includes all acknowledged writes, which requires a leader. With --stale, the first node to
+respond sends its local state instead. The snapshot is verified as it downloads, and a regular file is replaced only
+once the snapshot is complete. Symbolic links are followed. Pipes and devices receive the data as it arrives, so check
+the exit status. --timeout limits how long the download may stall.`,
 		Example: `  muster snapshot save backup.snapshot
   muster snapshot save - | ssh backup-host 'cat > backup.snapshot'
   muster snapshot save --stale --addr 10.0.0.1:7300 survivor.snapshot`,
@@ -60,7 +61,8 @@ the exit status. --timeout limits how long the node may send nothing.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&stale, "stale", false, "save the state of one node, which needs no leader but may miss writes")
+	cmd.Flags().BoolVar(&stale, "stale", false,
+		"save one node's local state; works without a leader but may miss recent writes")
 	return cmd
 }
 
@@ -71,10 +73,14 @@ func downloadSnapshot(ctx context.Context, p *cli.Program, c *apiclient.Client, 
 	return func(to io.Writer) (summary fsm.Summary, err error) {
 		err = apiclient.SaveSnapshot(ctx, c, stale, p.Connection.Timeout, func(snapshot io.Reader) (err error) {
 			if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
-				return fmt.Errorf("save the snapshot to %s: %w", path, err)
+				return fmt.Errorf("save snapshot to %s: %w", path, err)
 			}
 			return nil
 		})
+		if !stale {
+			err = cli.HintIf(err, fault.ErrNoLeader, "see --stale")
+			err = cli.HintIf(err, fault.ErrTimeout, "see --stale")
+		}
 		return summary, err
 	}
 }
@@ -91,7 +97,7 @@ func saveSnapshot(ctx context.Context, p *cli.Program, path string, download dow
 	}
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() {
-		return cli.Usagef("%s is a directory; add the name of a file", path)
+		return cli.Usagef("%s is a directory; specify a file name", path)
 	}
 
 	isNew := errors.Is(err, fs.ErrNotExist)
@@ -115,7 +121,7 @@ func saveSnapshot(ctx context.Context, p *cli.Program, path string, download dow
 func streamSnapshot(ctx context.Context, p *cli.Program, name string, stream io.Writer, download downloadFunc) error {
 	if cli.IsTerminal(stream) {
 		return cli.Usagef("%s is a terminal, which would corrupt the snapshot; "+
-			"use a file or a pipe, and no -t with docker or kubectl", name)
+			"use a file or a pipe, and do not pass -t to docker or kubectl", name)
 	}
 	summary, err := cli.Interruptible(ctx, func() (fsm.Summary, error) { return download(stream) })
 	if err != nil {
@@ -143,7 +149,7 @@ func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error
 	_ = os.Remove(temporary)
 	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 	if err != nil {
-		return fsm.Summary{}, fmt.Errorf("save the snapshot to %s: %w", path, err)
+		return fsm.Summary{}, fmt.Errorf("save snapshot to %s: %w", path, err)
 	}
 	summary, err := download(file)
 	if err == nil {
@@ -152,7 +158,7 @@ func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error
 	written, _ := file.Stat()
 	err = errors.Join(err, file.Close())
 	if current, _ := os.Lstat(temporary); err == nil && !os.SameFile(written, current) {
-		return fsm.Summary{}, fmt.Errorf("another command saves a snapshot to %s at the same time: use different files",
+		return fsm.Summary{}, fmt.Errorf("another command is already saving a snapshot to %s; use a different file",
 			path)
 	}
 	if err == nil {
@@ -170,15 +176,15 @@ func snapshotRestore(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Replace the state of the registry with a snapshot",
-		Long: `Replace the state of the registry with a snapshot, which can also come from another cluster.
+		Long: `Replace the state of the registry with a snapshot. The snapshot may come from a different cluster.
 
-All nodes change to the new state at the same index, and watches receive the difference. The command does not ask for
-confirmation and can't be undone, so save a snapshot first. FILE may be a pipe, or - for standard input. The snapshot
-is verified before anything is sent, so one from a pipe is kept in memory. --timeout limits how long the upload may
-make no progress.
+All nodes switch to the new state at the same index, and watches receive the resulting changes. The command does not ask
+for confirmation and cannot be undone, so save a snapshot first. FILE may be a pipe, or - for standard input. The
+snapshot is verified before it is uploaded, so piped input is buffered in memory. --timeout limits how long the upload
+may stall.
 
-The cluster keeps its tokens. If it has none and the snapshot has some, choose with --tokens: those of the snapshot
-may have been revoked since.`,
+The cluster keeps its existing tokens. If the cluster has no tokens but the snapshot does, use --tokens to choose
+whether to restore them. They may have been revoked since the snapshot was taken.`,
 		Example: `  muster snapshot save before.snapshot
   muster snapshot restore backup.snapshot
   gunzip < backup.snapshot.gz | muster snapshot restore -`,
@@ -189,7 +195,8 @@ may have been revoked since.`,
 			})
 		},
 	}
-	cmd.Flags().Var(&tokens, "tokens", "for a cluster without tokens: stay without, or restore those of the snapshot")
+	cmd.Flags().Var(&tokens, "tokens",
+		"if the cluster has no tokens, whether to keep it that way or restore the snapshot's tokens")
 	return cmd
 }
 
@@ -211,7 +218,7 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	}
 	summary, err := verifySnapshot(cmd.Context(), path, source)
 	if cmd.Context().Err() == nil && limited.N == 0 {
-		err = fmt.Errorf("%s has more than the %s that can be restored",
+		err = fmt.Errorf("%s exceeds the maximum snapshot size of %s",
 			cli.InputName(path), humanize.IBytes(fsm.MaxSnapshotSize))
 	}
 	if err != nil {
@@ -224,13 +231,16 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	}
 	timeout := p.Connection.Timeout
 	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, timeout, snapshot, summary.Bytes)
+	if tokens == "" && summary.Tokens > 0 {
+		err = cli.HintIf(err, fault.ErrConflict, "see --tokens")
+	}
 	if err != nil {
 		return err
 	}
 	r := response.Body
 	if len(r.RolloutsDisabled) > 0 {
-		p.Hintf("warning: automatic rollouts are now disabled for %s, so all their versions get calls; "+
-			"run 'muster rollout enable SERVICE' when only good versions are running",
+		p.Hintf("warning: automatic rollouts are now disabled for %s, so all versions receive traffic; "+
+			"run 'muster rollout enable SERVICE' once only good versions are running",
 			strings.Join(r.RolloutsDisabled, ", "))
 	}
 	return p.Print(r, fmt.Sprintf("restored %s of %s from %s (index %d)\n",
@@ -240,8 +250,8 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 func snapshotInspect(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:     "inspect FILE",
-		Short:   "Show the content of a snapshot file",
-		Long:    `Show the content of a snapshot file, or of standard input if FILE is -.`,
+		Short:   "Show the contents of a snapshot file",
+		Long:    `Show the contents of a snapshot file, or of standard input if FILE is -.`,
 		Example: `  muster snapshot inspect backup.snapshot -o json`,
 		Args:    cli.ExactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -254,8 +264,8 @@ func snapshotVerify(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "verify FILE",
 		Short: "Verify the checksums of a snapshot file",
-		Long: `Verify the checksums of a snapshot file, or of standard input if FILE is -. If it is corrupted or
-incomplete, the exit status is 1.`,
+		Long: `Verify the checksums of a snapshot file, or of standard input if FILE is -. The command exits with
+status 1 if the snapshot is corrupt or incomplete.`,
 		Example: `  muster snapshot verify backup.snapshot && rm older.snapshot`,
 		Args:    cli.ExactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -284,7 +294,7 @@ func openSnapshot(ctx context.Context, path string) (*os.File, error) {
 	file, err := cli.Interruptible(ctx, func() (*os.File, error) { return cli.OpenInput(path) })
 	if err == nil && cli.IsTerminal(file) {
 		_ = file.Close()
-		return nil, cli.Usagef("%s is a terminal; use a file or a pipe, and no -t with docker or kubectl",
+		return nil, cli.Usagef("%s is a terminal; use a file or a pipe, and do not pass -t to docker or kubectl",
 			cli.InputName(path))
 	}
 	return file, err

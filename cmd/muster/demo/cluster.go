@@ -92,7 +92,7 @@ type Cluster struct {
 func StartCluster(ctx context.Context, nodes []*Node) (*Cluster, error) {
 	dir, err := os.MkdirTemp("", "muster-demo-")
 	if err != nil {
-		return nil, fmt.Errorf("create a temporary directory: %w; choose another place with TMPDIR", err)
+		return nil, fmt.Errorf("create temporary directory: %w; set TMPDIR to use a different location", err)
 	}
 	c := &Cluster{Nodes: nodes, Dir: dir}
 	if err := c.start(ctx); err != nil {
@@ -119,7 +119,7 @@ func (c *Cluster) start(ctx context.Context) (err error) {
 		}
 	}
 	if err := c.Wait(ctx, func() bool { return c.Ready(ctx) }); err != nil {
-		return fmt.Errorf("start the nodes: %w", err)
+		return fmt.Errorf("start nodes: %w", err)
 	}
 
 	// The user opens the dashboard of the first node, and should see there how the leader is
@@ -205,7 +205,7 @@ func (c *Cluster) Wait(ctx context.Context, done func() bool) error {
 			if !n.Running() {
 				log, _ := os.ReadFile(c.logPath(n))
 				lines := strings.Split(strings.TrimSpace(string(log)), "\n")
-				return fmt.Errorf("node %s has exited: %s", n.Name, lines[len(lines)-1])
+				return fmt.Errorf("node %s exited: %s", n.Name, lines[len(lines)-1])
 			}
 		}
 	}
@@ -275,7 +275,7 @@ func startExitHook(script string, args ...string) (*exitHook, error) {
 	shell.Stdin = read
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := shell.Start(); err != nil {
-		return nil, errors.Join(fmt.Errorf("start a shell for the cleanup: %w; try 'muster dev'", err), write.Close())
+		return nil, errors.Join(fmt.Errorf("start cleanup shell: %w; try 'muster dev' instead", err), write.Close())
 	}
 	return &exitHook{shell: shell, pipe: write}, nil
 }

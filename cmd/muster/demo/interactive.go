@@ -81,7 +81,7 @@ func RunLive(ctx context.Context, cluster *Cluster, samples *Samples, ingress st
 	stats := samples.Stats()
 	d.eventf("Stopped after %d calls; %d failed.", stats.Calls, stats.Failed)
 	if stats.LastError != nil {
-		d.eventf("The last error: %v", stats.LastError)
+		d.eventf("Last error: %v", stats.LastError)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func RunLive(ctx context.Context, cluster *Cluster, samples *Samples, ingress st
 func (d *liveDemo) printBox(ingress string) {
 	urls := d.cluster.URLs()
 	lines := []string{
-		"Muster demo: the eight services of a shop call each other",
+		"Muster demo: a shop made up of eight services that call each other",
 		"",
 		"Dashboard  " + urls[0] + "/ui/",
 		"Shop       http://" + ingress + "/",
@@ -124,13 +124,13 @@ func (d *liveDemo) handleKey(ctx context.Context, key rune) (quit bool) {
 		d.killLeader(ctx)
 	case 'p':
 		if id, ok := d.samples.Pause(); ok {
-			d.eventf("Paused %s. Calls move to other instances. Press r to resume.", id)
+			d.eventf("Paused %s. Traffic is shifting to other instances. Press r to resume.", id)
 		} else {
 			d.eventf("%s is still paused. Press r first.", id)
 		}
 	case 'f':
 		if id, ok := d.samples.Fail(); ok {
-			d.eventf("%s now fails with status 500, but passes its health check.", id)
+			d.eventf("%s is now failing with status 500 but still passes its health check.", id)
 			d.eventf("Find it with 'muster calls payments' or the dashboard. Press r to repair it.")
 		} else {
 			d.eventf("%s is still failing. Press r first.", id)
@@ -159,7 +159,7 @@ func (d *liveDemo) startRollout(ctx context.Context, bad bool) {
 	}
 	changed, err := d.samples.EnableRollouts(ctx)
 	if err != nil {
-		d.eventf("Automatic rollouts could not be enabled: %s", cli.ErrorMessage(err))
+		d.eventf("Failed to enable automatic rollouts: %s", cli.ErrorMessage(err))
 		return
 	} else if changed {
 		d.eventf("Ran 'muster rollout enable payments --duration %s'.", rolloutDuration)
@@ -168,12 +168,12 @@ func (d *liveDemo) startRollout(ctx context.Context, bad bool) {
 	version, err := d.samples.StartVersion(ctx, bad)
 	d.releasing = version
 	if err != nil {
-		d.endRollout(ctx, fmt.Errorf("payments %s could not be started: %w", version, err))
+		d.endRollout(ctx, fmt.Errorf("failed to start payments %s: %w", version, err))
 		return
 	}
-	d.eventf("Started %d instances of payments %s. Muster begins the rollout by itself.", newInstances, version)
+	d.eventf("Started %d instances of payments %s. Muster starts the rollout automatically.", newInstances, version)
 	if bad {
-		d.eventf("The version is bad: it passes its health checks, but fails a fifth of its calls.")
+		d.eventf("This version is bad: it passes its health checks but fails 20%% of its calls.")
 	}
 	d.eventf("Watch it at %s/ui/#/services/payments", d.cluster.Nodes[0].URL())
 
@@ -236,12 +236,12 @@ func (d *liveDemo) printTrace() {
 func (d *liveDemo) killLeader(ctx context.Context) {
 	killed := d.cluster.KillLeader(ctx)
 	if killed == nil {
-		d.eventf("Wait until all nodes are ready: the quorum needs two of the three.")
+		d.eventf("Wait until all nodes are ready, because a quorum requires two of the three.")
 		return
 	}
 	d.leader = nil
 	d.restartAt[killed] = time.Now().Add(restartDelay)
-	d.eventf("Killed the leader %s with SIGKILL. It restarts in %s.", killed.Name, restartDelay)
+	d.eventf("Killed leader %s with SIGKILL. It will restart in %s.", killed.Name, restartDelay)
 	if killed == d.cluster.Nodes[0] {
 		d.eventf("Until then, use the dashboard at %s/ui/", d.cluster.Nodes[1].URL())
 	}
@@ -287,7 +287,7 @@ func (d *liveDemo) superviseNode(ctx context.Context, n *Node) error {
 		}
 	case !knownDown:
 		d.restartAt[n] = time.Now().Add(restartDelay)
-		d.eventf("%s has exited. It restarts in %s.", n.Name, restartDelay)
+		d.eventf("%s exited. It will restart in %s.", n.Name, restartDelay)
 	case time.Now().After(restartAt):
 		d.restartAt[n] = time.Now().Add(restartDelay) // in case it exits again
 		d.eventf("Restarting %s.", n.Name)

@@ -156,7 +156,7 @@ func (i *instance) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		i.lastCall.Store(time.Now().UnixNano())
 		concurrent.Sleep(r.Context(), i.service.work)
 		if i.failsNow() {
-			http.Error(w, i.id+" fails on purpose", http.StatusInternalServerError)
+			http.Error(w, i.id+" is failing on purpose", http.StatusInternalServerError)
 			return
 		}
 		if err := i.callDependencies(r.Context(), r.Header.Get("Idempotency-Key"), &response); err != nil {

@@ -117,7 +117,7 @@ func StartSamples(ctx context.Context, nodes []string, exporter *tracing.Exporte
 	s := &Samples{nodes: nodes, exporter: exporter, stopCalls: stopCalls, traces: newRecorder()}
 	if err := s.startInstances(ctx); err != nil {
 		s.Close(ctx)
-		return nil, fmt.Errorf("start the sample services: %w", err)
+		return nil, fmt.Errorf("start sample services: %w", err)
 	}
 	s.started = time.Now()
 	callers := s.instancesOf("storefront")
@@ -204,7 +204,7 @@ type Stats struct {
 }
 
 func (s Stats) String() string {
-	return fmt.Sprintf("%3.0f calls/s   %2.0f%% fail now   %d of %d failed   p99 %.1f ms",
+	return fmt.Sprintf("%3.0f calls/s   %2.0f%% failing   %d of %d failed   p99 %.1f ms",
 		s.Rate, 100*s.Failing, s.Failed, s.Calls, s.P99.Seconds()*1000)
 }
 

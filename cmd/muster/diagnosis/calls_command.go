@@ -29,15 +29,16 @@ func Calls(p *cli.Program) *cobra.Command {
 	var window time.Duration
 	cmd := &cobra.Command{
 		Use:   "calls [SERVICE]",
-		Short: "Show which calls fail, and why",
-		Long: `List the calls between all services, the worst first, and the instances that fail. With a service, show
-its callers, the services that it calls, and its versions.
+		Short: "Show call rates, failures and their causes",
+		Long: `Show the traffic between all services, highest failure rate first, followed by the failing instances. If
+a service is given, show its callers, its upstream services and its versions.
 
-A call has one or more tries. FAILED counts the calls that failed after all retries. RETRIES is the share of tries
-that were retries. A try fails with the status 5xx or 429, with a refused or broken connection, or with a timeout.
+A call consists of one or more tries. FAILED is the percentage of calls that failed after all retries. RETRIES is the
+percentage of tries that were retries. A try counts as failed if it returns status 5xx or 429, if the connection is
+refused or broken, or if it times out.
 
-The figures come from applications that call through the Go SDK or 'muster proxy'. They report every 5 seconds, or
-less often in a large registry.`,
+The statistics come from applications that make their calls through the Go SDK or 'muster proxy'. These applications
+report every 5 seconds, or less often in a large registry.`,
 		Example: `  muster calls
   muster calls payments --watch
   muster calls -o json | jq '.services[] | select(.failed > 0)'`,
@@ -54,8 +55,8 @@ less often in a large registry.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "update every 2 seconds; -o json prints one line each time")
-	cmd.Flags().DurationVar(&window, "window", callreport.RecentWindow, "time that the figures cover, at most 5m")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every 2 seconds; with -o json, print one line each time")
+	cmd.Flags().DurationVar(&window, "window", callreport.RecentWindow, "time window for the statistics, at most 5m")
 	return cmd
 }
 
@@ -79,7 +80,7 @@ func watchCalls(ctx context.Context, p *cli.Program, call apiclient.Call[api.Cal
 		case err == nil:
 			err = updateCalls(p, response.Body, service)
 		case !first && !errors.Is(err, api.ErrUnauthorized):
-			_, err = fmt.Fprintf(p.Stderr, "muster: %s; trying again\n", cli.ErrorMessage(err))
+			_, err = fmt.Fprintf(p.Stderr, "muster: %s; retrying\n", cli.ErrorMessage(err))
 		}
 		if err != nil {
 			return err
@@ -103,13 +104,13 @@ func showCalls(p *cli.Program, list api.CallList, service string) string {
 	p.HintMissingReports(list)
 	window, _ := time.ParseDuration(list.Window)
 	if len(list.Calls) == 0 && len(list.Services) == 0 {
-		p.Hintf("no calls were reported in the last %s; only the Go SDK and 'muster proxy' report them",
+		p.Hintf("no calls were reported in the last %s; only the Go SDK and 'muster proxy' report calls",
 			registry.Duration(window))
 	}
 	var summary, versions string
 	if service != "" && len(list.Services) > 0 {
 		s := list.Services[0]
-		summary = fmt.Sprintf("%s in the last %s: %s calls/s, %s failed. %s of the tries were retries.\n",
+		summary = fmt.Sprintf("%s in the last %s: %s calls/s, %s failed. %s of tries were retries.\n",
 			service, registry.Duration(window), cli.Figure(s.Rate), api.Percent(s.Failed), api.Percent(s.Retries))
 		versions = showVersions(s)
 	}

@@ -16,16 +16,16 @@ import (
 func Doctor(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
-		Short: "Check all nodes, and say what to do about each problem",
-		Long: `Check all nodes: reachability, quorum, health, replication lag, versions, the ports between the nodes,
-certificates, tokens, clocks, free disk space, disk sync time, and the calls, weights and split of each service. The
-address of one node or of a load balancer is enough, and the cluster needs no leader. In a secure cluster, it needs
-the permissions of an operator.
+		Short: "Check the cluster for problems and suggest fixes",
+		Long: `Check all nodes for problems with reachability, quorum, health, replication lag, versions, connectivity
+between nodes, certificates, tokens, clock skew, free disk space and disk sync latency. The calls, weights and split of
+each service are checked as well. The address of a single node or a load balancer is enough, and the command works even
+if the cluster has no leader. In a secure cluster, it requires operator permissions.
 
-Warnings also name the services that have no healthy instance, and the syncs whose leases have expired.
-Notes name the incidents, crashes and rollbacks of the last day.
+The report also warns about services without a healthy instance and about syncs whose leases have expired. Incidents,
+crashes and rollbacks from the last 24 hours are listed as notes.
 
-The exit status is 1 if a check fails, and 4 if no node responds. Warnings and notes do not change it.`,
+The exit status is 1 if a check fails, and 4 if no node responds. Warnings and notes do not affect the exit status.`,
 		Example: `  muster doctor --addr http://10.0.0.1:7300
   muster doctor -o json | jq '.results[] | select(.status == "failed")'`,
 		Args: cli.ExactArgs(),
@@ -43,7 +43,7 @@ func runDoctor(ctx context.Context, p *cli.Program) error {
 	report, err := doctor.Run(ctx, client, p.Connection.Addr)
 	switch {
 	case err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return fmt.Errorf("the checks did not finish within %s; raise --timeout: %w", p.Connection.Timeout, err)
+		return fmt.Errorf("checks timed out after %s (try a longer --timeout): %w", p.Connection.Timeout, err)
 	case err != nil:
 		return err
 	}
@@ -77,7 +77,7 @@ func showReport(report doctor.Report) string {
 		fmt.Fprintf(&b, "Found %s; see the advice above.\n", cli.CountOf(report.Count(doctor.Warning), "warning"))
 	}
 	if report.Count(doctor.Note) > 0 {
-		b.WriteString("There were problems in the last day; see 'muster why --since 24h'.\n")
+		b.WriteString("There were problems in the last 24 hours; see 'muster why --since 24h'.\n")
 	}
 	return strings.TrimPrefix(b.String(), "\n")
 }

@@ -17,22 +17,22 @@ func Why(p *cli.Program) *cobra.Command {
 	var follow bool
 	cmd := &cobra.Command{
 		Use:   "why [SERVICE [ID]]",
-		Short: "Tell what has happened: incidents, crashes, releases and other changes",
-		Long: `Tell what has happened to an instance, to a service or to all services, the latest first: failing calls,
-failovers, crashes, releases, starts and stops, and changes of policies. The times are local, and say when Muster
-noticed it. Calls that fail for less than 30 seconds are not recorded.
+		Short: "Show the history of incidents, crashes, releases and other changes",
+		Long: `Show the history of an instance, a service or all services, newest first. The history covers failing
+calls, failovers, crashes, releases, starts, stops and policy changes. Timestamps are in local time and show when
+Muster detected the event. Bursts of failed calls that last less than 30 seconds are not recorded.
 
-With -o json or -o yaml, it lists the single transitions behind these events. Each has typed fields
-for scripts, and a message whose wording may change.
+With -o json or -o yaml, the command lists the individual transitions that make up these events. Each transition has
+typed fields for use in scripts, and a message whose wording may change.
 
-With --follow, it runs until it is interrupted, and prints one line, or one JSON object, for each new incident,
-failover, crash and rollback, and for the end of an incident or a failover. It begins with those that are still open, or
-with all since --since. A crash loop is printed at its 1st, 2nd, 10th and 100th crash, and so on. The command also
-reports when the cluster has had no leader or has not responded for --timeout, and when it has recovered. It then
-continues where it left off.
+With --follow, the command runs until it is interrupted. It prints one line or JSON object for each new incident,
+failover, crash and rollback, and another when an incident or failover ends. It starts with the ongoing incidents and
+failovers, or with all such events after --since if that flag is set. A crash loop is reported on its 1st, 2nd, 10th and
+100th crash, and so on. If the cluster is unreachable or has no leader for longer than --timeout, the command reports
+the outage and the recovery, and then resumes where it left off.
 
---since and --until take a duration before now (2h), a time of day (02:50), a date and time ("2026-12-21 02:50"), or
-a time with a zone (2026-12-21T02:50:00Z).`,
+--since and --until accept a relative duration (2h), a time of day (02:50), a date and time ("2026-12-21 02:50"), or
+a timestamp with a time zone (2026-12-21T02:50:00Z).`,
 		Example: `  muster why --since 12h
   muster why payments --since 02:45 --until 03:00
   muster why payments p1 -o json
@@ -48,17 +48,17 @@ a time with a zone (2026-12-21T02:50:00Z).`,
 				return runWhy(cmd.Context(), p, query)
 			}
 			if query.Until != "" || cmd.Flags().Changed("limit") {
-				return cli.Usagef("--follow has no end, so it can't be combined with --until or --limit")
+				return cli.Usagef("--follow cannot be combined with --until or --limit")
 			}
 			return runFollow(cmd.Context(), p, query)
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&query.Since, "since", "", "only events from this time on")
-	flags.StringVar(&query.Until, "until", "", "only events up to this time")
-	flags.IntVar(&query.Limit, "limit", 100, "maximum number of events; with --since, of each kind")
+	flags.StringVar(&query.Since, "since", "", "show only events at or after this time")
+	flags.StringVar(&query.Until, "until", "", "show only events at or before this time")
+	flags.IntVar(&query.Limit, "limit", 100, "maximum number of events to show (per kind if --since is set)")
 	cli.AddConsistentFlag(flags, &query.Linearizable)
-	flags.BoolVar(&follow, "follow", false, "keep running, and print new incidents, failovers, crashes and rollbacks")
+	flags.BoolVar(&follow, "follow", false, "keep running and print new incidents, failovers, crashes and rollbacks")
 	return cmd
 }
 
@@ -85,13 +85,13 @@ func runWhy(ctx context.Context, p *cli.Program, query apiclient.TransitionQuery
 	}
 	p.RecentCalls(ctx, query.Service) // Failures take 30 s to become an incident.
 	if len(list.Events) == 0 {
-		p.Hintf("no events were found; check the name and the period")
+		p.Hintf("no events found; check the name and the time range")
 	}
 	if begin := list.CompleteSince; begin != nil {
-		p.Hintf("the history is incomplete before %s, because it has reached a limit", cli.LocalTime(*begin))
+		p.Hintf("the history is incomplete before %s because it reached a retention limit", cli.LocalTime(*begin))
 	}
 	if list.More {
-		p.Hintf("some older events are left out; show them with --until or a higher --limit")
+		p.Hintf("some older events were omitted; use --until or a higher --limit to see them")
 	}
 
 	text := showEvents(list.Events)

@@ -33,11 +33,11 @@ func newQueryFlags() queryFlags {
 }
 
 func (q *queryFlags) addTo(flags *pflag.FlagSet) {
-	flags.StringArrayVar(&q.tags, "tag", nil, "only instances with this `tag`; can be repeated to require several")
-	flags.StringVar(&q.zone, "zone", "", "only instances in this zone")
-	flags.Var(q.metadata, "meta", "only instances with this metadata; can be repeated to require several")
+	flags.StringArrayVar(&q.tags, "tag", nil, "select only instances with this `tag`; repeat to require several")
+	flags.StringVar(&q.zone, "zone", "", "select only instances in this zone")
+	flags.Var(q.metadata, "meta", "select only instances with this metadata; repeat to require several")
 	flags.StringVar(&q.filter, "filter", "",
-		`only instances that match an expression, for example '"v2" in tags and zone != "eu-1a"'`)
+		`select only instances that match an expression, such as '"v2" in tags and zone != "eu-1a"'`)
 }
 
 func (q *queryFlags) query() apiclient.Query {
@@ -57,12 +57,12 @@ func Services(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "services",
 		Short: "List all services",
-		Long: `List all services with the numbers of their instances. With a filter, only the instances that match are
-counted.
+		Long: `List all services with their instance counts. If a filter is given, only matching instances are counted.
 
-If calls were reported in the last minute, the table also has their rate and the share that failed. Filters do not
-apply to these. 'muster calls' has the causes, and prints the figures as JSON. Rollouts are shown until a day after
-their end. If a service has copies from another site, the table says since when it has been served from there.`,
+If calls were reported in the last minute, the table also shows the call rate and the failure rate, which are not
+affected by filters. Use 'muster calls' to see the causes of failures or to get these statistics as JSON. A rollout is
+shown until one day after it ends. If a service is being served from another site, the table shows which site and since
+when.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			call := apiclient.ListServices(q.query())
@@ -146,11 +146,11 @@ func Discover(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "discover SERVICE",
 		Short: "List the instances of a service",
-		Long: `List the instances of a service that are healthy and not in maintenance. --status chooses another
-status, and --status=any lists all instances, with the reason why they get no calls.
+		Long: `List the instances of a service that are healthy and not in maintenance. Use --status to select a
+different status. --status=any lists all instances, along with the reason why any of them is not receiving traffic.
 
-To fit into 120 columns, the table shortens tags and reasons, but never an ID or an address. -o json has the full
-texts.`,
+Tags and reasons are truncated to fit the table into 120 columns, but IDs and addresses never are. Use -o json to see
+the full values.`,
 		Example: `  muster discover payments
   muster discover payments --tag v2 --zone eu-1a
   muster discover payments --status any --filter 'metadata.version == "2.3.1"'`,
@@ -163,7 +163,7 @@ texts.`,
 			})
 		},
 	}
-	cmd.Flags().Var(&q.status, "status", "status of the instances (default healthy and not in maintenance)")
+	cmd.Flags().Var(&q.status, "status", "select instances with this status (default healthy and not in maintenance)")
 	q.addTo(cmd.Flags())
 	cli.AddConsistentFlag(cmd.Flags(), &q.consistent)
 	return cmd
@@ -189,7 +189,7 @@ func showInstances(p *cli.Program, response apiclient.Response[api.DiscoverRespo
 		rows = append(rows, row[:len(header)])
 	}
 	if len(rows) == 0 {
-		p.Hintf("%s has no matching instance; '--status any' shows all, and why they are unhealthy",
+		p.Hintf("%s has no matching instances; use '--status any' to include unhealthy instances and see why",
 			response.Body.Service)
 	}
 	return cli.NarrowTable(header, rows, "TAGS", "REASON") // The ID stays whole, because other commands need it.

@@ -28,27 +28,28 @@ func Policy(p *cli.Program) *cobra.Command {
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "policy [SERVICE [-f FILE | --delete]]",
-		Short: "Show or set the timeouts, retries and shares for the calls to a service",
-		Long: `Show the policy of a service, replace it with a file in YAML or JSON, or delete it. Without a service,
-list all policies. The Go SDK and 'muster proxy' follow the policy. A change waits up to 5 seconds until they have
-confirmed it.
+		Short: "Show or set a service's timeouts, retries and traffic split",
+		Long: `Show a service's policy, replace it from a YAML or JSON file, or delete it. If no service is given, list
+all policies. Policies are applied by the Go SDK and 'muster proxy'. After a change, the command waits up to 5 seconds
+for these callers to acknowledge it.
 
 All fields are optional:
 
-  split: {"2.4": 5}            # percent of the calls for each version; see 'muster split'
+  split: {"2.4": 5}            # percentage of traffic per version; see 'muster split'
   auto_rollout: 4m             # instead of a split; see 'muster rollout enable'
   sticky: {header: X-User}     # or {cookie: session}; calls with the same value go to the same version
-  pin_header: Muster-Version   # its value names the version for a call
-  timeout: 5s                  # until the response headers, with all tries
+  pin_header: Muster-Version   # request header that pins a call to a version
+  timeout: 5s                  # time limit for receiving response headers, across all tries
   try_timeout: 2s
   retries: 1
-  routes: [{prefix: /prices/, idempotent: true, timeout: 1s}]   # a timeout of 0 turns it off
+  routes: [{prefix: /prices/, idempotent: true, timeout: 1s}]   # 0 disables a timeout
   access: {allow: [shop], enforce: true}   # see 'muster allow'
 
-Only an operator changes or deletes access. A file without it keeps the rules. Rules that are enforced outlast
---delete, and stay enforced until 'muster enforce SERVICE off'.
+Only an operator can change or delete the access rules. If the file omits the access field, the existing rules are
+kept. Enforced rules survive --delete and remain in force until you run 'muster enforce SERVICE off'.
 
-A file without auto_rollout keeps its value, and so does --delete. A value of 0 disables automatic rollouts.`,
+The current auto_rollout value is kept if the file omits it, and also survives --delete. Set it to 0 to disable
+automatic rollouts.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),
@@ -58,7 +59,7 @@ A file without auto_rollout keeps its value, and so does --delete. A value of 0 
 			changesPolicy := file != "" || remove
 			switch {
 			case file != "" && remove:
-				return cli.Usagef("use either --file or --delete")
+				return cli.Usagef("--file and --delete are mutually exclusive")
 			case len(args) == 0 && changesPolicy:
 				return cli.ExactArgs("SERVICE")(cmd, args)
 			case len(args) == 0:
@@ -72,7 +73,7 @@ A file without auto_rollout keeps its value, and so does --delete. A value of 0 
 			}
 		},
 	}
-	cmd.Flags().StringVarP(&file, "file", "f", "", "replace the whole policy with this file; - is the standard input")
+	cmd.Flags().StringVarP(&file, "file", "f", "", "replace the entire policy with this file (- for standard input)")
 	cmd.Flags().BoolVar(&remove, "delete", false, "delete the policy")
 	return cmd
 }
@@ -123,7 +124,7 @@ func replacePolicy(ctx context.Context, p *cli.Program, service, file string) er
 			hintReplacedSplit(p, s, r.Body.Split)
 			p.HintIneffectiveShares(s, r.Body.Split)
 			hintAccess(p, s.Policy.Access, body, r.Body.Access)
-			return fmt.Sprintf("the policy of %s is set (index %d)\n%s",
+			return fmt.Sprintf("updated the policy of %s (index %d)\n%s",
 				service, r.Index, cli.ShowDrain(r.Body.DrainResult))
 		})
 	})
@@ -156,12 +157,12 @@ func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.DeregisterResponse]) string {
 			hintReplacedSplit(p, s, nil)
 			if s.Policy.RolloutDuration() > 0 {
-				p.Hintf("automatic rollouts stay enabled; 'muster rollout disable %s' turns them off", service)
+				p.Hintf("automatic rollouts are still enabled; turn them off with 'muster rollout disable %s'", service)
 			}
 			if s.Policy.Access != nil {
 				hintDeletedAccess(ctx, p, service, s.Policy.Access)
 			}
-			return fmt.Sprintf("the policy of %s is deleted (index %d)\n%s",
+			return fmt.Sprintf("deleted the policy of %s (index %d)\n%s",
 				service, r.Index, cli.ShowDrain(r.Body.DrainResult))
 		})
 	})
@@ -171,9 +172,9 @@ func hintReplacedSplit(p *cli.Program, before cli.Service, now registry.Split) {
 	old := before.Policy.Split
 	switch {
 	case len(old) > 0 && len(now) == 0:
-		p.Hintf("warning: the split %s is removed, so these versions share the rest", old)
+		p.Hintf("warning: the split %s was removed, so traffic is now balanced across all versions", old)
 	case len(old) > 0 && !maps.Equal(old, now): // The file may be from before a rollback.
-		p.Hintf("warning: the split has changed from %s to %s", old, now)
+		p.Hintf("warning: the split changed from %s to %s", old, now)
 	}
 }
 
@@ -184,20 +185,21 @@ func hintAccess(p *cli.Program, old *registry.Access, file json.RawMessage, now 
 	_ = json.Unmarshal(file, &sent) // The file is valid, because the node has accepted it.
 	switch {
 	case old.String() != now.String():
-		p.Hintf("warning: the access rules have changed from %q to %q", old, now)
+		p.Hintf("warning: the access rules changed from %q to %q", old, now)
 	case sent.Access != nil && sent.Normalize().Access.String() != now.String():
-		p.Hintf("warning: the access rules stay as they are, because only an operator can change them")
+		p.Hintf("warning: the access rules were left unchanged because only an operator can change them")
 	}
 }
 
 func hintDeletedAccess(ctx context.Context, p *cli.Program, service string, old *registry.Access) {
 	switch {
 	case old.Enforced():
-		p.Hintf("the access rules stay (%s); only 'muster enforce %s off' opens the service", old, service)
+		p.Hintf("the enforced access rules (%s) were kept; to allow all callers, run 'muster enforce %s off'",
+			old, service)
 	case mayBeOperator(ctx, p):
-		p.Hintf("warning: the access rules (%s) are removed", old)
+		p.Hintf("warning: the access rules (%s) were removed", old)
 	default:
-		p.Hintf("the access rules stay, because only an operator can delete them")
+		p.Hintf("the access rules were kept because only an operator can delete them")
 	}
 }
 
@@ -214,7 +216,7 @@ func readPolicyFile(file string) (json.RawMessage, error) {
 	}
 	hasFields := len(document.Content) > 0 && document.Content[0].Kind == yaml.MappingNode
 	if !hasFields || !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF) {
-		return nil, errors.New("it must have one document with fields, such as 'timeout: 5s'")
+		return nil, errors.New("must contain a single document with policy fields, such as 'timeout: 5s'")
 	}
 	return strictjson.FromYAML(&document)
 }

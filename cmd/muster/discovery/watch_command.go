@@ -21,20 +21,20 @@ func Watch(p *cli.Program) *cobra.Command {
 	var all bool
 	cmd := &cobra.Command{
 		Use:   "watch SERVICE...",
-		Short: "Print changes of services as they happen",
-		Long: `Print the instances of services with any status, and then their changes, until the command is
-interrupted. The services need not exist yet. If the connection to the node is lost, the watch continues on another
-node without missing a change.
+		Short: "Watch services for changes",
+		Long: `Print the current instances of the given services, regardless of status, and then stream changes until
+the command is interrupted. The services do not have to exist yet. If the connection to a node is lost, the watch
+resumes on another node without missing any changes.
 
--o json prints the events of the API, one per line; see docs/reference/api.md.`,
+With -o json, the command prints the raw API events, one per line; see docs/reference/api.md.`,
 		Example: `  muster watch payments orders
   muster watch --all -o json`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			switch {
 			case all && len(args) > 0:
-				return cli.Usagef("--all can't be combined with services: omit %q or --all", args[0])
+				return cli.Usagef("--all cannot be combined with service names; remove either %q or --all", args[0])
 			case !all && len(args) == 0:
-				return cli.Usagef("SERVICE is missing: %s, or --all", cli.UsageLine(cmd))
+				return cli.Usagef("missing SERVICE or --all; usage: %s", cli.UsageLine(cmd))
 			}
 			for _, name := range args {
 				if !registry.ValidName(name) {
@@ -54,7 +54,7 @@ node without missing a change.
 		},
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "watch all services, including new ones")
-	cmd.Flags().Var(&q.status, "status", "status of the instances (default any)")
+	cmd.Flags().Var(&q.status, "status", "select instances with this status (default any)")
 	q.addTo(cmd.Flags())
 	return cmd
 }
@@ -66,7 +66,7 @@ func printChanges(ctx context.Context, p *cli.Program, client *apiclient.Client,
 	watching, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	timeout := time.AfterFunc(p.Connection.Timeout, func() {
-		cancel(fmt.Errorf("%w: no node has responded within %s", fault.ErrTimeout, p.Connection.Timeout))
+		cancel(fmt.Errorf("%w: no node responded within %s", fault.ErrTimeout, p.Connection.Timeout))
 	})
 	defer timeout.Stop()
 

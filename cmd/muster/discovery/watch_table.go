@@ -65,7 +65,7 @@ func (t *watchTable) add(e api.Event) error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("decode the event %s: %w; is the address that of a muster node?", e.Event, err)
+		return fmt.Errorf("decode %s event: %w; check that the address points to a Muster node", e.Event, err)
 	}
 	if e.ID == nil {
 		return nil
@@ -136,7 +136,7 @@ func (t *watchTable) print() error {
 		t.printed = true
 		for _, service := range t.requested {
 			if len(t.services[registry.FoldName(service)]) == 0 {
-				fmt.Fprintf(t.stderr, "%s has no matching instance yet\n", service)
+				fmt.Fprintf(t.stderr, "%s has no matching instances yet\n", service)
 			}
 		}
 	}

@@ -11,13 +11,13 @@ type Status string
 // The values of a [Status].
 const (
 	OK      Status = "ok"
-	Note    Status = "note"    // something that has happened; it says nothing about the present
+	Note    Status = "note"    // a past event, which does not reflect the current state
 	Skipped Status = "skipped" // another failure prevents the check
-	Warning Status = "warning" // needs attention, but is no reason against restarting a node
+	Warning Status = "warning" // needs attention, but it is still safe to restart a node
 	Failed  Status = "failed"
 )
 
-// Report has the results of all checks.
+// Report holds the results of all checks.
 type Report struct {
 	Status  Status   `json:"status"` // the worst of the results; never [Note] or [Skipped]
 	Results []Result `json:"results"`
@@ -97,7 +97,7 @@ func (s *survey) checks() []check {
 func (s *survey) report() Report {
 	report := Report{Status: OK}
 	for _, check := range s.checks() {
-		results := skip("no member of a cluster has responded")
+		results := skip("no cluster member responded")
 		if check.worksWithoutNodes || len(s.diagnosed()) > 0 {
 			results = check.run()
 		}

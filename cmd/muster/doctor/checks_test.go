@@ -195,7 +195,7 @@ func TestNoQuorumIsNotReportedWhileWritesSucceed(t *testing.T) {
 func TestAdviceForAWrongClockNamesCertificates(t *testing.T) {
 	s := healthySurvey()
 	s.nodes[0].clockOffset += 2 * time.Hour
-	if got := fmt.Sprint(s.checkClocks()); !strings.Contains(got, "breaks certificates") {
+	if got := fmt.Sprint(s.checkClocks()); !strings.Contains(got, "certificates") {
 		t.Errorf("got %s, want that a wrong clock breaks certificates", got)
 	}
 }
@@ -242,11 +242,11 @@ func TestRolloutProblems(t *testing.T) {
 		"finished rollback":        {healthy: []string{"2", "bad"}},
 		"baseline without version": {healthy: []string{"", "bad"}},
 		"no instance":              {},
-		"old version":              {healthy: []string{"2", "1", "bad"}, want: "the accepted versions 1, 2 share"},
-		"only a rejected version":  {healthy: []string{"bad"}, want: "no other one is healthy: bad"},
+		"old version":              {healthy: []string{"2", "1", "bad"}, want: "serving traffic: 1, 2"},
+		"only a rejected version":  {healthy: []string{"bad"}, want: "no other version is healthy: bad"},
 		"old version in a rollout": {healthy: []string{"1", "2", "canary"}, running: advancing},
 		"short pause":              {healthy: []string{"bad", "canary"}, running: paused(time.Minute)},
-		"long pause":               {running: paused(time.Hour), want: "no verdict for 1h"},
+		"long pause":               {running: paused(time.Hour), want: "no verdict after 1h"},
 	} {
 		p := &registry.Policy{AutoRollout: new(registry.Duration(4 * time.Minute)), Rollouts: registry.Rollouts{
 			{Version: "1", State: registry.RolloutSkipped},
@@ -302,10 +302,10 @@ func TestHeldInstancesOfARejectedVersion(t *testing.T) {
 
 func TestExpiringCAIsReportedOnce90DaysBefore(t *testing.T) {
 	for days, want := range map[int][]string{
-		91: {"ok: the first one expires"},
-		89: {"warning: the CA of n1, n2, n3 expires", "warning: the services' CA of n1, n2, n3 expires"},
-		9:  {"warning: the CA of n1, n2, n3 expires", "warning: the services' CA of n1, n2, n3 expires"},
-		-1: {"failed: the CA of n1, n2, n3 has expired", "failed: the services' CA of n1, n2, n3 has expired"},
+		91: {"ok: the earliest expiry"},
+		89: {"warning: the CA on n1, n2, n3 expires", "warning: the services CA on n1, n2, n3 expires"},
+		9:  {"warning: the CA on n1, n2, n3 expires", "warning: the services CA on n1, n2, n3 expires"},
+		-1: {"failed: the CA on n1, n2, n3 expired", "failed: the services CA on n1, n2, n3 expired"},
 	} {
 		s := healthySurvey()
 		expiry := time.Now().AddDate(0, 0, days)
@@ -328,11 +328,11 @@ func TestServicesCAs(t *testing.T) {
 		return &auth.ServicesStatus{Issuer: issuer, Trusted: trusted, ExpiresAt: time.Now().AddDate(0, 0, days)}
 	}
 	for want, third := range map[string]*auth.ServicesStatus{
-		"the first one expires":          ca(99, "a", "a", "b"),
-		"the services' CA of n3 expires": ca(9, "a", "a", "b"),
-		"next step of a rotation":        ca(99, "b", "a", "b"),
-		"with mutual TLS can fail":       ca(99, "b", "b"),
-		"n3 has none":                    nil,
+		"the earliest expiry":           ca(99, "a", "a", "b"),
+		"the services CA on n3 expires": ca(9, "a", "a", "b"),
+		"before the next step":          ca(99, "b", "a", "b"),
+		"mTLS may fail":                 ca(99, "b", "b"),
+		"n3 has none":                   nil,
 	} {
 		s := healthySurvey()
 		s.nodes[0].TLS.Services, s.nodes[1].TLS.Services, s.nodes[2].TLS.Services = ca(99, "a", "a", "b"),

@@ -27,23 +27,26 @@ func (s *survey) checkReachability() (f findings) {
 		failsDirectly := mustRespondDirectly && n.directErr != nil
 		unreachable := n.err != nil || failsDirectly
 		wasStopped := !n.running() && n.Health == api.NodeStopped
-		unresponsive := fmt.Sprintf("%s does not respond at %s: %v", n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.directErr)
+		unresponsive := fmt.Sprintf("%s is not responding at %s: %v",
+			n.ID, cmp.Or(n.HTTP, "its HTTP port"), n.directErr)
 		_, tlsFails := errors.AsType[*apiclient.TLSError](n.directErr)
 		switch {
 		case wasStopped && !tlsFails:
 			f.add(Failed, n.ID, n.ID+" was stopped",
 				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
 		case unreachable && tlsFails:
-			f.add(Failed, n.ID, fmt.Sprintf("%s runs at %s, but TLS fails: %v", n.ID, n.HTTP, n.directErr), tlsAdvice)
+			message := fmt.Sprintf("%s is running at %s, but the TLS connection failed: %v", n.ID, n.HTTP, n.directErr)
+			f.add(Failed, n.ID, message, tlsAdvice)
 		case !n.running():
 			f.add(Failed, n.ID, unresponsive,
-				"Start the node, or check its network. If it is lost, replace it with a new node.")
+				"Start the node, or check its network. If the node is permanently lost, replace it with a new one.")
 		case unreachable:
 			f.add(Failed, n.ID, unresponsive,
-				"The node runs. Check its --advertise-http and its firewall, or add an address that works to --addr.")
+				"The node is running. Check its --advertise-http flag and its firewall, "+
+					"or add a reachable address to --addr.")
 		case n.diagnosisErr != nil:
-			f.add(Failed, n.ID, fmt.Sprintf("%s did not check its disk and network: %v", n.ID, n.diagnosisErr),
-				"Read the log of the node, and check the load of its machine.")
+			f.add(Failed, n.ID, fmt.Sprintf("%s failed to run its disk and network checks: %v", n.ID, n.diagnosisErr),
+				"Check the node's log and the load on its machine.")
 		}
 	}
 
@@ -54,7 +57,7 @@ func (s *survey) checkReachability() (f findings) {
 		switch {
 		case isMember:
 		case seed.err != nil:
-			f.add(Warning, "", fmt.Sprintf("%s does not respond: %v", seed.address, seed.err),
+			f.add(Warning, "", fmt.Sprintf("%s is not responding: %v", seed.address, seed.err),
 				"Start the node at this address, or correct --addr.")
 		case s.cluster.ID != "":
 			f.add(Failed, seed.self.ID,
@@ -64,9 +67,9 @@ func (s *survey) checkReachability() (f findings) {
 	}
 
 	if !inside {
-		return f.orOK("all nodes respond through --addr; this machine does not reach the addresses that they advertise")
+		return f.orOK("all nodes are reachable through --addr, but not at their advertised addresses")
 	}
-	return f.orOK("all nodes respond")
+	return f.orOK("all nodes are reachable")
 }
 
 func (s *survey) checkQuorum() (f findings) {
@@ -88,24 +91,26 @@ func (s *survey) checkQuorum() (f findings) {
 		f.add(Failed, "", "no cluster has formed: "+s.cluster.Writes.Reason,
 			"Start the other nodes, and check --join, --bootstrap-expect and the gossip ports.")
 	case available < quorum && !s.cluster.Writes.Available:
-		f.add(Failed, "", fmt.Sprintf("no quorum: %s, and writes need %d", count, quorum),
+		f.add(Failed, "", fmt.Sprintf("no quorum: %s, but writes require %d", count, quorum),
 			"Start or repair the other voters. If their data is lost, see 'muster recover --help'.")
 	case s.cluster.Leader == "":
-		f.add(Failed, "", "no leader, so writes fail: "+count,
-			"Repair the peer ports and the disks. If the network or the disks are slow, raise --raft-multiplier.")
+		f.add(Failed, "", "no leader, so writes are failing: "+count,
+			"Fix any peer port or disk problems. If the network or the disks are slow, increase --raft-multiplier.")
 	case !s.cluster.Writes.Available:
-		f.add(Failed, "", "writes fail: "+s.cluster.Writes.Reason,
-			"Repair the other failures in this report. 'muster cluster events' shows what has happened.")
+		f.add(Failed, "", "writes are failing: "+s.cluster.Writes.Reason,
+			"Fix the other failures in this report. Run 'muster cluster events' to see what happened.")
 	case voters < minVoters:
-		f.add(Warning, "", count+": writes fail if one node fails", "Run three or five voters in production.")
+		f.add(Warning, "", count+": writes will fail if a single node is lost",
+			"Run three or five voters in production.")
 	case available < quorum:
 		f.add(Warning, "", count+": writes still succeed, but may fail at any time",
-			"Repair the failures in this report, and do not stop a node.")
+			"Fix the failures in this report, and do not stop any nodes.")
 	case s.cluster.FailureTolerance == 0:
-		f.add(Warning, "", count+": writes fail if one more fails",
-			"Do not stop a node until all voters are available.")
+		f.add(Warning, "", count+": writes will fail if one more is lost",
+			"Do not stop any nodes until all voters are available.")
 	default:
-		return f.orOK("%s is the leader; %s, %d may fail", s.cluster.Leader, count, s.cluster.FailureTolerance)
+		return f.orOK("%s is the leader; %s, failure tolerance %d",
+			s.cluster.Leader, count, s.cluster.FailureTolerance)
 	}
 	return f
 }
@@ -113,10 +118,10 @@ func (s *survey) checkQuorum() (f findings) {
 func (s *survey) checkHealth() (f findings) {
 	for _, n := range s.nodes {
 		if n.Health == api.NodeUnhealthy {
-			f.add(Failed, n.ID, n.ID+" is unhealthy: "+n.Problem, "Remove this cause before you stop another node.")
+			f.add(Failed, n.ID, n.ID+" is unhealthy: "+n.Problem, "Fix this problem before stopping another node.")
 		}
 	}
-	return f.orOK("no running node has a fault")
+	return f.orOK("no running node is unhealthy")
 }
 
 func (s *survey) checkReplication() (f findings) {
@@ -127,14 +132,15 @@ func (s *survey) checkReplication() (f findings) {
 		cutOff := n.Health == api.NodeUnreachable && n.err == nil
 		if n.Health == api.NodeCatchingUp || cutOff {
 			applied := cmp.Or(n.AppliedIndex, n.self.AppliedIndex)
-			message := fmt.Sprintf("%s lags or is cut off: it has applied index %d of %d",
+			message := fmt.Sprintf("%s is lagging or partitioned: applied index %d of %d",
 				n.ID, applied, s.cluster.CommitIndex)
 			f.add(Failed, n.ID, message,
-				"If the node has just started, wait. Otherwise check its disk, its CPU and its network to the leader.")
+				"If the node just started, wait for it to catch up. "+
+					"Otherwise, check its disk, its CPU and its connection to the leader.")
 		}
 	}
 	healthy := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.Health != api.NodeHealthy })
-	return f.orOK("the log is at index %d, and is being applied on %s", s.cluster.CommitIndex, names(healthy))
+	return f.orOK("the Raft log is at index %d and is being applied on %s", s.cluster.CommitIndex, names(healthy))
 }
 
 func (s *survey) checkVersions() (f findings) {
@@ -147,7 +153,7 @@ func (s *survey) checkVersions() (f findings) {
 		versions = append(versions, version+" on "+names(byVersion[version]))
 	}
 	if len(versions) > 1 {
-		f.add(Failed, "", "the versions differ: "+strings.Join(versions, "; "),
+		f.add(Failed, "", "nodes are running different versions: "+strings.Join(versions, "; "),
 			"Finish the upgrade: restart the remaining nodes with the new version, one at a time.")
 	}
 	return f.orOK("%s", versions[0])

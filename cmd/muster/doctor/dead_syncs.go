@@ -62,19 +62,19 @@ func findDeadSyncs(ctx context.Context, client *apiclient.Client) (syncs []deadS
 // [survey.checkCalls], it only warns.
 func (s *survey) checkSyncs() (f findings) {
 	if s.deadSyncsErr != nil || !s.cluster.Writes.Available {
-		return skip("the expired instances could not be listed")
+		return skip("could not list expired instances")
 	}
 	for _, dead := range s.deadSyncs {
-		message := fmt.Sprintf("the sync %s has stopped renewing its leases, so its instances have expired in %s",
+		message := fmt.Sprintf("sync %s stopped renewing its leases; services with expired instances: %s",
 			escape.Line(dead.owner), listOf(dead.services))
-		const advice = "Start that 'muster sync' again. If it runs, its log says why it can't update the registry. " +
-			"If it was retired, its instances are deregistered within 10 minutes."
+		const advice = "Restart this 'muster sync' process. If it is still running, check its log to see why it " +
+			"cannot update the registry. If it was retired, its instances will be deregistered within 10 minutes."
 		f.add(Warning, "", message, advice)
 	}
 	if len(f) > maxNamedSyncs {
 		f = f[:maxNamedSyncs]
-		f.add(Warning, "", "further syncs have stopped renewing their leases",
-			"Check that the syncs can reach the nodes, and that their tokens are valid.")
+		f.add(Warning, "", "additional syncs have also stopped renewing their leases",
+			"Check that the syncs can reach the nodes and that their tokens are valid.")
 	}
-	return f.orOK("no instance of a sync has an expired lease")
+	return f.orOK("no synced instance has an expired lease")
 }

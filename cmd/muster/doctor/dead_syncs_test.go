@@ -69,18 +69,18 @@ func TestDeadSyncsAreNamedWithTheirServices(t *testing.T) {
 
 		register("app", "", registrar.Lease())
 		register("web", "consul:alive", registrar.CopyLease())
-		wantAfterExpiry("no instance of a sync")
+		wantAfterExpiry("no synced instance")
 
 		// A sync with many services must not hide one whose service has other healthy instances.
 		for n := range 30 {
 			register(fmt.Sprintf("s%02d", n), "docker:a", registrar.Lease())
 		}
 		register("web", `docker:"b"`, registrar.Lease())
-		wantAfterExpiry("s09, and 20 more", `docker:"b" has stopped`)
+		wantAfterExpiry("s09, and 20 more", `docker:"b" stopped`)
 
 		for n := range 20 {
 			register("worker", fmt.Sprint("docker:host", n, "@192.0.2.1"), registrar.Lease())
 		}
-		wantAfterExpiry("docker:a", "in web", "in worker", "in worker", "in worker", "further syncs")
+		wantAfterExpiry("docker:a", ": web", ": worker", ": worker", ": worker", "additional syncs")
 	})
 }

@@ -1,6 +1,7 @@
-// Package doctor checks a cluster through the HTTP API of its nodes, for muster doctor. It first
-// collects what each node reports (survey.go), and then compares the reports with limits and with
-// each other. checks.go lists the checks, which are in the files *_checks.go.
+// Package doctor implements the cluster checks behind 'muster doctor'. It first collects a report
+// from each node through the HTTP API (survey.go), and then compares the reports against thresholds
+// and against each other. The checks are listed in checks.go and implemented in the *_checks.go
+// files.
 //
 // This package is part of the command line. It is not a stable API.
 package doctor

@@ -17,7 +17,7 @@ var namedKinds = []api.HistoryKind{api.KindIncident, api.KindFailover, api.KindC
 // first.
 func (s *survey) checkLastDay() (f findings) {
 	if s.lastDayErr != nil || !s.cluster.Writes.Available {
-		return skip("the history could not be read")
+		return skip("could not read the history")
 	}
 	seen := map[api.HistoryKind]int{}
 	hasMore := false
@@ -33,14 +33,14 @@ func (s *survey) checkLastDay() (f findings) {
 		f.add(Note, "", localTime(e.Time)+" "+escape.Line(e.Message), "")
 	}
 	if hasMore {
-		f.add(Note, "", "and earlier ones; in all "+s.lastDay.Summary, "")
+		f.add(Note, "", "earlier events omitted; the total is "+s.lastDay.Summary, "")
 	}
 
 	if begin := s.lastDay.CompleteSince; begin != nil {
-		return f.orOK("no incident, crash or rollback is known, but the history is incomplete before %s",
+		return f.orOK("no known incidents, crashes or rollbacks, but the history is incomplete before %s",
 			localTime(*begin))
 	}
-	return f.orOK("no incident, crash or rollback")
+	return f.orOK("no incidents, crashes or rollbacks")
 }
 
 func localTime(t time.Time) string { return t.Local().Format("Mon 15:04:05") }

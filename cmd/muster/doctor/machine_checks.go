@@ -40,15 +40,15 @@ func (s *survey) checkClocks() (f findings) {
 			direction = "behind"
 		}
 		f.add(Failed, n.ID,
-			fmt.Sprintf("the clock of %s is %s %s that of %s",
+			fmt.Sprintf("the clock on %s is %s %s the clock on %s",
 				n.ID, difference.Abs().Round(100*time.Millisecond), direction, median.ID),
 			"Synchronize the clocks with NTP. "+
-				"A wrong clock breaks certificates: those that this node issues or checks can count as expired "+
-				"or not valid yet. Times in the history and in logs are wrong; leases and writes still work.")
+				"Clock skew can make the certificates that this node issues or verifies appear expired or not yet "+
+				"valid. It also skews timestamps in the history and in logs. Leases and writes are not affected.")
 	}
 
 	spread := nodes[len(nodes)-1].clockOffset - nodes[0].clockOffset
-	return f.orOK("the clocks differ by about %s", max(time.Millisecond, spread.Round(time.Millisecond)))
+	return f.orOK("clock skew is about %s", max(time.Millisecond, spread.Round(time.Millisecond)))
 }
 
 func (s *survey) checkDiskSpace() (f findings) {
@@ -57,12 +57,12 @@ func (s *survey) checkDiskSpace() (f findings) {
 		d := n.diagnosis
 		least = min(least, d.DiskFree)
 		space := fmt.Sprintf("%s free, %s reserved", humanize.IBytes(d.DiskFree), humanize.IBytes(d.DiskReserve))
-		const advice = "Free some space or enlarge the disk. Do not delete files of the node."
+		const advice = "Free up space or enlarge the disk. Do not delete the node's own files."
 		switch {
 		case d.DiskFull:
-			f.add(Failed, n.ID, "the disk of "+n.ID+" is full: "+space, advice)
+			f.add(Failed, n.ID, "the disk on "+n.ID+" is full: "+space, advice)
 		case d.DiskFree/nearlyFullReserves < d.DiskReserve:
-			f.add(Warning, n.ID, "the disk of "+n.ID+" is nearly full: "+space, advice)
+			f.add(Warning, n.ID, "the disk on "+n.ID+" is nearly full: "+space, advice)
 		}
 	}
 	return f.orOK("at least %s free", humanize.IBytes(least))
@@ -73,11 +73,11 @@ func (s *survey) checkDiskSync() (f findings) {
 	for _, n := range s.diagnosed() {
 		duration := time.Duration(n.diagnosis.DiskSync).Round(10 * time.Microsecond)
 		slowest = max(slowest, duration)
-		slow := fmt.Sprintf("the disk of %s takes %s to sync a write", n.ID, duration.Round(time.Millisecond))
+		slow := fmt.Sprintf("the disk on %s takes %s to sync a write", n.ID, duration.Round(time.Millisecond))
 		const advice = "Stop other processes that write to this disk, or move the data directory to a faster disk."
 		switch {
 		case n.diagnosis.DiskError != "":
-			f.add(Failed, n.ID, n.ID+" can't write to its disk: "+n.diagnosis.DiskError,
+			f.add(Failed, n.ID, n.ID+" cannot write to its disk: "+n.diagnosis.DiskError,
 				"Check the file system and the kernel log. If the disk is broken, replace the node.")
 		case duration > maxSync:
 			f.add(Failed, n.ID, slow, advice)

@@ -20,7 +20,7 @@ func (n *node) linkTo(other *node) api.Link {
 
 func (s *survey) checkPeerPorts() findings {
 	f := s.checkPort("peer", "TCP", func(l api.Link) string { return l.PeerError })
-	return f.orOK("the running nodes reach each other")
+	return f.orOK("all running nodes can reach each other")
 }
 
 func (s *survey) checkGossipPorts() findings {
@@ -31,7 +31,7 @@ func (s *survey) checkGossipPorts() findings {
 		s.checkPort("gossip", "TCP", func(l api.Link) string { return l.GossipTCPError }),
 		s.checkPort("gossip", "UDP", func(l api.Link) string { return l.GossipUDPError }),
 	)
-	return f.orOK("the running nodes reach each other over TCP and UDP")
+	return f.orOK("all running nodes can reach each other over TCP and UDP")
 }
 
 // checkPort reports the running nodes whose port other nodes can't reach.
@@ -57,15 +57,15 @@ func (s *survey) checkPort(port, protocol string, errorOf func(api.Link) string)
 		}
 
 		link := sources[0].linkTo(to)
-		advice := fmt.Sprintf("Allow %s between the %s ports of these nodes in both directions, "+
-			"and check --advertise-%[2]s of %s.", protocol, port, to.ID)
+		advice := fmt.Sprintf("Allow %s traffic in both directions between the %s ports of these nodes, "+
+			"and check --advertise-%[2]s on %s.", protocol, port, to.ID)
 		if protocol == "TCP" {
-			advice += " If the port is open, check the MTU: the network may lose large packets."
+			advice += " If the port is open, check the MTU: the network may be dropping large packets."
 		}
 		if link.TLSFailed {
 			advice = tlsAdvice
 		}
-		message := fmt.Sprintf("%s can't reach %s over %s: %s", names(sources), to.ID, protocol, errorOf(link))
+		message := fmt.Sprintf("%s cannot reach %s over %s: %s", names(sources), to.ID, protocol, errorOf(link))
 		f.add(Failed, to.ID, message, advice)
 
 		delete(blocked, to)

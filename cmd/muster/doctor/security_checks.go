@@ -22,8 +22,8 @@ const (
 	tokenExpiryWarning = 7 * 24 * time.Hour
 )
 
-const tlsAdvice = "Each node needs --tls-dir, with a valid certificate from 'muster tls issue', " +
-	"and a ca.crt that has the CA of all nodes."
+const tlsAdvice = "Check that --tls-dir on each node contains a valid certificate from 'muster tls issue' " +
+	"and a ca.crt that includes the CA of every node."
 
 // checkCertificates reports the certificates that expire soon. It looks at the nodes' certificates,
 // their CAs, and the operator's certificate that this command uses.
@@ -35,9 +35,9 @@ func (s *survey) checkCertificates() (f findings) {
 		date := expiry.Local().Format(time.DateTime)
 		switch {
 		case left < 0:
-			f.add(Failed, node, what+" has expired at "+date, advice)
+			f.add(Failed, node, what+" expired at "+date, advice)
 		case left < warning:
-			f.add(Warning, node, fmt.Sprintf("%s expires at %s, %s", what, date, humanize.Time(expiry)), advice)
+			f.add(Warning, node, fmt.Sprintf("%s expires at %s (%s)", what, date, humanize.Time(expiry)), advice)
 		}
 	}
 
@@ -60,23 +60,24 @@ func (s *survey) checkCertificates() (f findings) {
 				"Renew it with 'muster tls issue --node', and copy it to the node.")
 		}
 		if n.TLS.ReloadError != "" {
-			f.add(Failed, n.ID, n.ID+" can't use a changed file: "+n.TLS.ReloadError,
-				"Copy its whole TLS directory again. "+
-					"The node still uses the old content, but its next start would fail.")
+			f.add(Failed, n.ID, n.ID+" failed to reload a TLS file: "+n.TLS.ReloadError,
+				"Copy the entire TLS directory to the node again. "+
+					"The node is still using the previous files, but it would fail to restart.")
 		}
 	}
 	if len(cas) == 0 {
-		return f.orOK("none: the cluster is insecure, without TLS and tokens")
+		return f.orOK("not in use: the cluster is insecure (no TLS or tokens)")
 	}
 
 	checkCAs := func(nodesByExpiry map[time.Time][]string, what, advice string) {
 		for _, expiry := range slices.SortedFunc(maps.Keys(nodesByExpiry), time.Time.Compare) {
-			checkExpiry(expiry, caExpiryWarning, "", what+" of "+strings.Join(nodesByExpiry[expiry], ", "), advice)
+			checkExpiry(expiry, caExpiryWarning, "", what+" on "+strings.Join(nodesByExpiry[expiry], ", "), advice)
 		}
 	}
-	checkCAs(cas, "the CA", "The cluster stops without it. Rotate the CA, as docs/guides/rotation.md describes.")
-	checkCAs(servicesCAs, "the services' CA",
-		"Calls with mutual TLS fail without it. Rotate it, as docs/guides/mutual-tls.md describes.")
+	checkCAs(cas, "the CA",
+		"The cluster cannot run with an expired CA. Rotate it as described in docs/guides/rotation.md.")
+	checkCAs(servicesCAs, "the services CA",
+		"An expired CA breaks all mTLS calls. Rotate it as described in docs/guides/mutual-tls.md.")
 	f = append(f, s.compareServicesCAs()...)
 
 	own := s.client.CertificateExpiry()
@@ -85,7 +86,7 @@ func (s *survey) checkCertificates() (f findings) {
 			"Renew it with 'muster tls issue --operator'.")
 	}
 	first := slices.MinFunc(expiries, time.Time.Compare)
-	return f.orOK("the first one expires on %s", first.Local().Format(time.DateOnly))
+	return f.orOK("the earliest expiry is on %s", first.Local().Format(time.DateOnly))
 }
 
 // compareServicesCAs reports if the nodes have different CAs for services.
@@ -113,15 +114,15 @@ func (s *survey) compareServicesCAs() (f findings) {
 	}
 
 	const advice = "Copy the same services.crt and services.key to all nodes."
-	text := "the services' CAs differ: " + strings.Join(described, ", ")
+	text := "the services CAs differ: " + strings.Join(described, ", ")
 	switch {
 	case untrusted:
-		f.add(Failed, "", text, advice+" Until then, calls and health checks with mutual TLS can fail.")
+		f.add(Failed, "", text, advice+" Until then, calls and health checks that use mTLS may fail.")
 	case differ:
-		f.add(Warning, "", text, advice+" Do that before the next step of a rotation.")
+		f.add(Warning, "", text, advice+" If you are rotating the CA, do this before the next step.")
 	case !anyCA && slices.ContainsFunc(s.tokens, func(t api.Token) bool { return len(t.Permissions.Identity) > 0 }):
-		f.add(Warning, "", "tokens have the permission identity, but no node has a CA for services",
-			advice+" 'muster tls init' makes them.")
+		f.add(Warning, "", "some tokens have the identity permission, but no node has a services CA",
+			advice+" Run 'muster tls init' to create these files.")
 	}
 	return f
 }
@@ -139,7 +140,7 @@ func (s *survey) checkGossipKeys() (f findings) {
 		}
 	}
 	if differ {
-		f.add(Failed, "", "the gossip keys differ, by their fingerprints: "+strings.Join(keys, ", "),
+		f.add(Failed, "", "gossip key fingerprints differ: "+strings.Join(keys, ", "),
 			"Copy the same gossip.keys to all nodes. Until then, new nodes may not find the cluster.")
 	}
 	return f
@@ -148,10 +149,10 @@ func (s *survey) checkGossipKeys() (f findings) {
 // checkTokens reports the tokens that expire soon, unless a token with the same name lasts longer.
 func (s *survey) checkTokens() (f findings) {
 	if !s.isSecure() {
-		return f.orOK("none: the cluster is insecure")
+		return f.orOK("not in use: the cluster is insecure")
 	}
 	if s.tokensErr != nil || !s.cluster.Writes.Available {
-		return skip("the tokens could not be listed")
+		return skip("could not list tokens")
 	}
 	lasts := func(t api.Token) bool { return t.ExpiresAt.IsZero() || time.Until(t.ExpiresAt) > tokenExpiryWarning }
 	for _, t := range s.tokens {
@@ -160,9 +161,9 @@ func (s *survey) checkTokens() (f findings) {
 		})
 		if !covered && time.Now().Before(t.ExpiresAt) {
 			date := t.ExpiresAt.Local().Format(time.DateTime)
-			f.add(Warning, "", fmt.Sprintf("the token %s of %s expires at %s", t.ID, t.Name, date),
-				"Create a new one with 'muster token create "+t.Name+"', and give it to the client.")
+			f.add(Warning, "", fmt.Sprintf("token %s for %s expires at %s", t.ID, t.Name, date),
+				"Create a new token with 'muster token create "+t.Name+"' and deploy it to the client.")
 		}
 	}
-	return f.orOK("no client loses its last token within 7 days")
+	return f.orOK("no client will be left without a valid token in the next 7 days")
 }

@@ -37,7 +37,7 @@ func listOf(services []string) string {
 // service are in maintenance, that is intended. Like [survey.checkCalls], it only warns.
 func (s *survey) checkInstances() (f findings) {
 	if s.servicesErr != nil || !s.cluster.Writes.Available {
-		return skip("the services could not be listed")
+		return skip("could not list services")
 	}
 	var down []string
 	for _, service := range s.services {
@@ -46,15 +46,16 @@ func (s *survey) checkInstances() (f findings) {
 		}
 	}
 	if len(down) > 0 {
-		f.add(Warning, "", "no instance is healthy in "+listOf(down),
-			fmt.Sprintf("Callers find no instance. Run 'muster why %s' for the cause.", down[0]))
+		f.add(Warning, "", "no healthy instances of "+listOf(down),
+			fmt.Sprintf("Run 'muster why %s' to find the cause. If the leases merely expired, "+
+				"existing callers keep using the instances.", down[0]))
 	}
-	return f.orOK("each registered service has a healthy instance, or is in maintenance")
+	return f.orOK("every registered service has a healthy instance or is in maintenance")
 }
 
 func (s *survey) checkWeights() (f findings) {
 	if s.servicesErr != nil || !s.cluster.Writes.Available {
-		return skip("the services could not be listed")
+		return skip("could not list services")
 	}
 	var mixed []string
 	for _, service := range s.services {
@@ -63,11 +64,11 @@ func (s *survey) checkWeights() (f findings) {
 		}
 	}
 	if len(mixed) > 0 {
-		const problem = "an instance with Consul's default weight 1 gets a hundredth of the calls " +
-			"of one with Muster's default 100"
-		const advice = "Unless that is intended, set Weights.Passing to 100 in the registrations " +
-			"through Consul's API, or give the other instances the weight 1."
-		f.add(Warning, "", problem+", in "+listOf(mixed), advice)
+		const problem = "instances with Consul's default weight (1) receive only 1% as much traffic " +
+			"as instances with Muster's default (100)"
+		const advice = "If this is not intended, set Weights.Passing to 100 when registering " +
+			"through the Consul API, or set the weight of the other instances to 1."
+		f.add(Warning, "", problem+"; affected services: "+listOf(mixed), advice)
 	}
 	return f.orOK("no service mixes the default weights of Consul and Muster")
 }
@@ -77,7 +78,7 @@ func (s *survey) checkWeights() (f findings) {
 // against that.
 func (s *survey) checkCalls() (f findings) {
 	if s.callsErr != nil || !s.cluster.Writes.Available {
-		return skip("the calls could not be listed")
+		return skip("could not fetch call statistics")
 	}
 	slices.SortStableFunc(s.calls.Services, func(a, b api.ServiceCalls) int { return cmp.Compare(b.Failed, a.Failed) })
 	for _, service := range s.calls.Services {
@@ -89,20 +90,21 @@ func (s *survey) checkCalls() (f findings) {
 	switch more := len(f) - maxNamedServices; {
 	case more > 0:
 		f = f[:maxNamedServices]
-		f.add(Warning, "", fmt.Sprintf("further services with failures: %d", more), "Run 'muster calls' to see all.")
+		f.add(Warning, "", fmt.Sprintf("additional services with failures: %d", more),
+			"Run 'muster calls' for the full list.")
 	case len(f) == 0 && len(s.calls.MissingNodes) > 0:
-		return skip("the call reports of " + strings.Join(s.calls.MissingNodes, ", ") + " are missing")
+		return skip("missing call reports from " + strings.Join(s.calls.MissingNodes, ", "))
 	case len(s.calls.Services) == 0:
 		return f.orOK("no calls were reported")
 	}
-	return f.orOK("less than 1%% of the calls to each service fail")
+	return f.orOK("every service has a failure rate below 1%%")
 }
 
 // checkSplits finds releases that were left unfinished, with a manual split or with automatic rollouts.
 // It ignores splits with only shares of 0, because a finished release leaves such a split.
 func (s *survey) checkSplits() (f findings) {
 	if s.policiesErr != nil || !s.cluster.Writes.Available {
-		return skip("the policies could not be listed")
+		return skip("could not list policies")
 	}
 	for _, p := range s.policies.Policies {
 		age := time.Since(p.SplitSince.Time())
@@ -110,7 +112,7 @@ func (s *survey) checkSplits() (f findings) {
 		if hasShares && age > forgottenAfter {
 			message := fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours())
 			f.add(Warning, "", message,
-				fmt.Sprintf("Finish the release, and remove the shares with 'muster split %s --clear'.", p.Service))
+				fmt.Sprintf("Finish the release, then remove the split with 'muster split %s --clear'.", p.Service))
 		}
 		report := func(problem, advice string) {
 			if problem != "" {
@@ -122,10 +124,10 @@ func (s *survey) checkSplits() (f findings) {
 	}
 	if more := len(f) - maxNamedServices; more > 0 {
 		f = f[:maxNamedServices]
-		f.add(Warning, "", fmt.Sprintf("further services with an unfinished release: %d", more),
+		f.add(Warning, "", fmt.Sprintf("additional services with an unfinished release: %d", more),
 			"Run 'muster policy' to see all splits and automatic rollouts.")
 	}
-	return f.orOK("no release was left unfinished")
+	return f.orOK("no unfinished releases")
 }
 
 // rolloutProblem returns empty strings if the automatic rollouts of a service need no attention. The
@@ -146,17 +148,19 @@ func rolloutProblem(p *registry.Policy, all []*registry.Instance, running api.Ro
 	age := time.Since(running.StartedAt.Time())
 	switch {
 	case len(rejected) > 0 && !slices.ContainsFunc(healthy, isUsable):
-		return "all calls go to a rejected version, because no other one is healthy: " + strings.Join(rejected, ", "),
+		const problem = "all traffic is going to a rejected version because no other version is healthy: "
+		return problem + strings.Join(rejected, ", "),
 			fmt.Sprintf("Deploy an accepted version or a fix. If the rollback was a mistake, "+
 				"run 'muster rollout promote %s VERSION'.", p.Service)
 	case running.Progress != nil && running.Warning != "" && age > p.RolloutDuration():
-		return fmt.Sprintf("%s has had no verdict for %s: %s",
+		return fmt.Sprintf("the rollout of %s still has no verdict after %s: %s",
 				running.Version, registry.Duration(age.Round(time.Second)), running.Warning),
 			fmt.Sprintf("Run 'muster why %s' to see what happened to the instances.", p.Service)
 	case len(accepted) > 1 && p.Rollouts.Running() == nil:
-		return "the accepted versions " + strings.Join(accepted, ", ") + " share the calls, and no rollout is running",
-			fmt.Sprintf("Unless a deploy is under way, stop the instances of the unwanted version, "+
-				"or take it out with 'muster rollout abort %s VERSION'.", p.Service)
+		return "no rollout is running, but several accepted versions are serving traffic: " +
+				strings.Join(accepted, ", "),
+			fmt.Sprintf("Unless a deployment is in progress, stop the instances of the unwanted version, "+
+				"or reject it with 'muster rollout abort %s VERSION'.", p.Service)
 	}
 	return "", ""
 }
@@ -179,7 +183,7 @@ func rejectedInstances(p *registry.Policy, instances []*registry.Instance) (prob
 	if len(names) == 0 || !hasAlternative { // Without an alternative, they get the calls.
 		return "", ""
 	}
-	return "instances of a rejected version are held out of service, and add no capacity: " + listOf(names),
-		fmt.Sprintf("Deploy an accepted version or a fix in their place, or stop them. If the rollback was a "+
+	return "instances of a rejected version are held out of service and add no capacity: " + listOf(names),
+		fmt.Sprintf("Replace them with an accepted version or a fix, or stop them. If the rollback was a "+
 			"mistake, run 'muster rollout retry %s %s'.", p.Service, escape.Line(version))
 }

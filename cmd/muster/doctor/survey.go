@@ -282,7 +282,7 @@ func (s *seed) ask(ctx context.Context, user *apiclient.Client) error {
 // the requests to it.
 func (n *node) ask(ctx context.Context, user *apiclient.Client, address, relayTo string) error {
 	if address == "" {
-		return errors.New("it has not told its address")
+		return errors.New("the node has not advertised an address")
 	}
 	client, err := user.Pin(address)
 	if err != nil {
@@ -303,7 +303,7 @@ func (n *node) readSelf(ctx context.Context, client *apiclient.Client, relayTo s
 		return err
 	}
 	if self.RaftID != n.RaftID {
-		return fmt.Errorf("another node has this address: %s with the Raft id %s", self.ID, self.RaftID)
+		return fmt.Errorf("address is in use by another node: %s (Raft ID %s)", self.ID, self.RaftID)
 	}
 	n.self = self
 	return nil

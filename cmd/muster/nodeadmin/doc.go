@@ -1,4 +1,5 @@
-// Package nodeadmin has the commands that run a node or work on its files: server, recover and tls.
+// Package nodeadmin implements the commands that run a node or manage its files: server, recover
+// and tls.
 //
 // This package is part of the command line. It is not a stable API.
 package nodeadmin

@@ -28,7 +28,7 @@ const (
 
 // nodeSettings has no bootstrap-expect, because nodes that have lost their disks could then form a
 // second cluster.
-const nodeSettings = `# Settings of the node. The keys are the flags that 'muster server --help' lists.
+const nodeSettings = `# Node settings. The keys are the flag names listed by 'muster server --help'.
 node-id: %q
 data-dir: /var/lib/muster
 tls-dir: /etc/muster
@@ -38,7 +38,7 @@ gossip-addr: %q
 join: ["%s"]
 `
 
-const clientSettings = `# How the units of this machine, except muster.service, reach the cluster.
+const clientSettings = `# Cluster connection settings for all systemd units on this machine except muster.service.
 MUSTER_ADDR=%s
 MUSTER_CA_FILE=/etc/muster/ca.crt
 `

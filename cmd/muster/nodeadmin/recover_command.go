@@ -22,10 +22,10 @@ func Recover(p *cli.Program) *cobra.Command {
 	var yes bool
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR",
-		Short: "Form a new cluster from one node after the quorum was lost permanently",
-		Long: `Form a new cluster from the data of one stopped node, which becomes its only voter. Use this only if the
-majority of the voters is lost permanently: acknowledged writes that have not reached this node are lost. If
-enough voters can be restarted, restart them instead, and the cluster continues.
+		Short: "Rebuild a cluster from one node after a permanent loss of quorum",
+		Long: `Form a new cluster from the data of one stopped node, which becomes its only voter. Use this only if a
+majority of the voters is permanently lost, because acknowledged writes that never reached this node will be lost. If
+enough voters can be restarted, restart them instead and the cluster will recover.
 
 Without --yes, the command only shows what it would do.`,
 		Example: `  muster recover --data-dir /var/lib/muster
@@ -33,7 +33,7 @@ Without --yes, the command only shows what it would do.`,
 		Args: cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) (err error) {
 			if dir == "" {
-				return cli.Usagef("--data-dir is missing: the directory of the node to recover")
+				return cli.Usagef("--data-dir is required; set it to the data directory of the node to recover")
 			}
 			if err := datadir.BecomeOwner(dir); err != nil {
 				return err
@@ -41,7 +41,7 @@ Without --yes, the command only shows what it would do.`,
 			log := slog.New(slog.NewTextHandler(p.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 			recovery, err := server.OpenRecovery(dir, log)
 			if errors.Is(err, fs.ErrNotExist) {
-				return fmt.Errorf("%s has no data of a node: %w", dir, err)
+				return fmt.Errorf("no node data found in %s: %w", dir, err)
 			}
 			if err != nil {
 				return err
@@ -58,13 +58,13 @@ Without --yes, the command only shows what it would do.`,
 			if err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(p.Stdout, "Done. The node is the only voter of the new cluster %s. "+
-				"Start it as before.\n", clusterID)
+			_, err = fmt.Fprintf(p.Stdout, "Done. This node is now the only voter in new cluster %s. "+
+				"Start it as usual.\n", clusterID)
 			return err
 		},
 	}
-	cmd.Flags().StringVar(&dir, "data-dir", "", "directory of the stopped node (required)")
-	cmd.Flags().BoolVar(&yes, "yes", false, "form the new cluster")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "data directory of the stopped node (required)")
+	cmd.Flags().BoolVar(&yes, "yes", false, "perform the recovery instead of only describing it")
 	return cli.LimitCommonFlags(cmd)
 }
 
@@ -74,22 +74,22 @@ func describeRecovery(w io.Writer, dir string, recovery *server.Recovery) error 
 		others = append(others, fmt.Sprintf("%s (%s)", s.Name, s.PeerAddr))
 	}
 	index, term := recovery.Last()
-	name := cmp.Or(recovery.Node().Name, "unknown, because the node was removed")
+	name := cmp.Or(recovery.Node().Name, "unknown (the node was removed)")
 	_, err := fmt.Fprintf(w, `Node in %s:
   name          %s
-  Raft id       %s
+  Raft ID       %s
   cluster       %s
   last entry    index %d, term %d
   other nodes   %s
 
-This node becomes the only voter of a new cluster with a new id. The new cluster has all data of this node.
+This node will become the only voter in a new cluster with a new ID. The new cluster keeps all of this node's data.
 
   Recover only one node: the one whose last entry has the highest term, or the highest index if the terms are equal.
-  Acknowledged writes that have not reached this node are lost. Writes that were not acknowledged may appear.
-  The other nodes can't join the new cluster with their old data. Empty their data directories,
-  and start them again with --join and the gossip address of this node.
-  The SDK and the command line switch to the new cluster, if one of their configured addresses leads to it.
-  Other clients must forget the indexes of the old one: they recognize the new one by the header Muster-Cluster.
+  Acknowledged writes that never reached this node will be lost. Unacknowledged writes may appear.
+  The other nodes cannot join the new cluster with their old data. Empty their data directories,
+  then restart them with --join set to this node's gossip address.
+  The SDK and the CLI switch to the new cluster if one of their configured addresses points to it.
+  Other clients must discard the old cluster's indexes. They can detect the change from the Muster-Cluster header.
 
 `, dir, name, recovery.Node().RaftID, recovery.ClusterID(), index, term, cmp.Or(strings.Join(others, ", "), "none"))
 	return err

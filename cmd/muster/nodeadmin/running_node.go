@@ -47,9 +47,9 @@ type NodeError struct {
 // Error implements error.
 func (e *NodeError) Error() string {
 	if e.Name == "" {
-		return "the node can't continue: " + e.Err.Error()
+		return "node cannot continue: " + e.Err.Error()
 	}
-	return "node " + e.Name + " can't continue: " + e.Err.Error()
+	return "node " + e.Name + " cannot continue: " + e.Err.Error()
 }
 
 // Unwrap returns the cause.

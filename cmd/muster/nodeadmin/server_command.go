@@ -35,20 +35,21 @@ const bootstrapDelay = 2 * time.Second
 // Server returns the command 'muster server'. The node reports version as its own.
 // Tests replace startNode.
 func Server(p *cli.Program, version string, startNode StartFunc) *cobra.Command {
-	c := server.Config{Meta: cli.KeyValues{}}
+	c := server.Config{Meta: cli.KeyValues{}, FieldNames: FlagNames()}
 	var log cli.LogFlags
 	var check bool
 	cmd := &cobra.Command{
 		Use:   "server --data-dir DIR",
-		Short: "Run one node",
-		Long: `Run one node until SIGINT, SIGTERM or SIGHUP. The node then transfers leadership, finishes its requests
-and exits. A second SIGINT or SIGTERM terminates the process immediately, without loss of acknowledged writes.
+		Short: "Run a Muster node",
+		Long: `Run a node until it receives SIGINT, SIGTERM or SIGHUP. The node then shuts down gracefully: it transfers
+leadership, finishes in-flight requests and exits. A second SIGINT or SIGTERM terminates the process immediately,
+without losing acknowledged writes.
 
-If root starts the node and the data directory belongs to another user, the node runs as this user, if root may change
-its user.
+If the node is started as root and the data directory belongs to another user, the node switches to that user, provided
+that the process is allowed to change its user ID.
 
-With --tls-dir, the node is secure: it has HTTPS, mutual TLS between nodes, encrypted gossip and tokens. Without it,
-the node listens only on the loopback interface, unless --insecure is set.`,
+With --tls-dir, the node is secure: it serves HTTPS, uses mutual TLS between nodes, encrypts gossip and requires tokens.
+Without --tls-dir, the node listens only on the loopback interface unless --insecure is set.`,
 		Example: `  muster server --data-dir /var/lib/muster
 
   # on each of three machines, with its own address and its TLS directory from 'muster tls init'
@@ -60,7 +61,7 @@ the node listens only on the loopback interface, unless --insecure is set.`,
 			if c.ID == "" {
 				host, err := os.Hostname()
 				if err != nil {
-					return fmt.Errorf("read the host name: %w; set a name with --node-id", err)
+					return fmt.Errorf("get hostname: %w; set a name with --node-id", err)
 				}
 				c.ID = host
 			}
@@ -76,13 +77,13 @@ the node listens only on the loopback interface, unless --insecure is set.`,
 				return cli.UsageError(err)
 			}
 			for _, w := range warnings {
-				c.Logger.Warn(w)
+				c.Logger.Warn("address is probably misconfigured", "problem", w)
 			}
 			if err := datadir.BecomeOwner(c.DataDir); err != nil {
 				return err
 			}
 			if owner := os.Geteuid(); owner != os.Getuid() {
-				c.Logger.Info("this process of root continues as the owner of the data directory", "user", owner)
+				c.Logger.Info("switched from root to the owner of the data directory", "user", owner)
 			}
 			if check {
 				return checkServer(cmd.Context(), p, c)
@@ -131,7 +132,7 @@ the node listens only on the loopback interface, unless --insecure is set.`,
 		log.AddTo(settings, "info")
 	})
 	cmd.Flags().BoolVar(&check, "check", false,
-		"check the settings and the TLS files, and exit; also works while the node runs")
+		"validate the settings and TLS files, then exit; can be used while the node is running")
 	cli.LimitCommonFlags(cmd, "config")
 	return ports.WithPprof(cmd, &c.AllowedHosts)
 }
@@ -146,53 +147,54 @@ func checkServer(ctx context.Context, p *cli.Program, c server.Config) error {
 	if err != nil {
 		return err
 	}
-	checked := "the settings"
+	checked := "settings"
 	if dir != nil {
-		checked += " and the TLS files"
+		checked += " and TLS files"
 	}
-	_, err = fmt.Fprintf(p.Stdout, "%s of node %s are valid\n", checked, c.ID)
+	_, err = fmt.Fprintf(p.Stdout, "%s for node %s are valid\n", checked, c.ID)
 	return err
 }
 
 func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
-	flags.StringVar(&c.DataDir, "data-dir", "", "directory for the log and the state of the node (required)")
-	flags.StringVar(&c.ID, "node-id", "", "name of the node, unique in the cluster (default host name)")
+	flags.StringVar(&c.DataDir, "data-dir", "", "directory for the node's Raft log and state (required)")
+	flags.StringVar(&c.ID, "node-id", "", "name of the node, unique in the cluster (default hostname)")
 	flags.StringVar(&c.HTTPAddr, "http-addr", "127.0.0.1:"+httpPort, "listen address for the API and metrics")
 	flags.StringVar(&c.PeerAddr, "peer-addr", "127.0.0.1:"+peerPort,
-		"listen address for Raft and requests of other nodes")
-	flags.StringVar(&c.GossipAddr, "gossip-addr", "127.0.0.1:"+gossipPort, "listen address for gossip, TCP and UDP")
-	flags.StringVar(&c.DNSAddr, "dns-addr", "", "listen address for DNS, TCP and UDP (default no DNS)")
+		"listen address for Raft and requests from other nodes")
+	flags.StringVar(&c.GossipAddr, "gossip-addr", "127.0.0.1:"+gossipPort, "listen address for gossip (TCP and UDP)")
+	flags.StringVar(&c.DNSAddr, "dns-addr", "", "listen address for DNS over TCP and UDP (default disabled)")
 	flags.Var((*cli.DomainNames)(&c.DNSDomains), "dns-domain", cli.DNSDomainHelp)
-	flags.DurationVar(&c.DNSTTL, "dns-ttl", 0, "how long resolvers may keep a DNS answer; 0 means not at all")
+	flags.DurationVar(&c.DNSTTL, "dns-ttl", 0, "how long resolvers may cache DNS answers; 0 disables caching")
 	cli.AllowZero(flags, "dns-ttl")
-	flags.StringVar(&c.AdvertiseHTTP, "advertise-http", "", "address that others use instead of --http-addr")
-	flags.StringVar(&c.AdvertisePeer, "advertise-peer", "", "address that others use instead of --peer-addr")
-	flags.StringVar(&c.AdvertiseGossip, "advertise-gossip", "", "address that others use instead of --gossip-addr")
+	flags.StringVar(&c.AdvertiseHTTP, "advertise-http", "", "address to advertise instead of --http-addr")
+	flags.StringVar(&c.AdvertisePeer, "advertise-peer", "", "address to advertise instead of --peer-addr")
+	flags.StringVar(&c.AdvertiseGossip, "advertise-gossip", "", "address to advertise instead of --gossip-addr")
 	flags.StringVar(&c.TLSDir, "tls-dir", "",
-		"enable TLS and tokens, with the certificates and gossip keys in this directory")
-	flags.BoolVar(&c.Insecure, "insecure", false, "listen on other addresses than loopback without TLS and tokens")
+		"enable TLS and tokens, using the certificates and gossip keys in this directory")
+	flags.BoolVar(&c.Insecure, "insecure", false, "allow listening on non-loopback addresses without TLS or tokens")
 	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
-		"`service` whose instances callers without a token may read, or a prefix with *; can be repeated")
+		"`service` whose instances can be read without a token, or a prefix followed by *; can be repeated")
 	flags.DurationVar(&c.ServiceCertTTL, "service-cert-ttl", auth.DefaultServiceValidity,
-		"how long the certificates of services last, and so how long the registry may be down")
+		"lifetime of service certificates, which also limits how long a registry outage can be tolerated")
 	flags.Var((*cli.Networks)(&c.TrustedProxies), "trusted-proxy",
-		"address or network of a load balancer whose header X-Forwarded-For names the client; can be repeated")
+		"address or network of a load balancer whose X-Forwarded-For header is trusted; can be repeated")
 	flags.Var((*cli.DomainNames)(&c.AllowedHosts), "allowed-host", cli.AllowedHostHelp)
 	flags.StringSliceVar(&c.Join, "join", nil,
-		"gossip addresses of other nodes; a new node joins only a cluster that responds there")
+		"gossip addresses of other nodes; a new node only joins a cluster that is reachable at one of them")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
-		"form a new cluster when this many voters have found each other (default 1 without --join)")
+		"form a new cluster once this many voters have discovered each other (default 1 without --join)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")
 	flags.DurationVar(&c.DeadAfter, "dead-after", time.Hour,
-		"a node that the leader can't reach for this long loses its vote until it returns")
+		"how long a voter may be unreachable before the leader demotes it; it regains its vote when it returns")
 	flags.BoolVar(&c.AllowStaleStart, "allow-stale-start", false,
 		"serve local reads before the node has caught up with the leader")
 	flags.Var((*cli.ByteSize)(&c.DiskReserve), "disk-reserve",
-		"refuse writes if less disk space is free, for example 256MiB (default the smaller of 5% and 256MiB)")
-	flags.IntVar(&c.RaftMultiplier, "raft-multiplier", 1, "multiplies the timeouts of Raft, for slow networks or disks")
+		"reject writes when free disk space falls below this size, such as 256MiB "+
+			"(default the smaller of 5% and 256MiB)")
+	flags.IntVar(&c.RaftMultiplier, "raft-multiplier", 1, "scale factor for Raft timeouts on slow networks or disks")
 	flags.Var((*cli.Networks)(&c.CheckAllow), "check-allow",
 		"network that health checks may reach even if it is denied by default, "+
-			"and in which expect_body works; can be repeated")
+			"and in which they may use expect_body; can be repeated")
 	flags.Var((*cli.Networks)(&c.CheckDeny), "check-deny",
 		"network that health checks must not reach; overrides --check-allow; can be repeated")
 	flags.StringVar(&c.Zone, "zone", "", "zone of the node")
@@ -201,7 +203,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 
 	// Only tests need these flags, to get snapshots after a few writes.
 	flags.Uint64Var(&c.SnapshotThreshold, "snapshot-threshold", 0,
-		"log entries between two Raft snapshots (default 8192)")
+		"log entries between Raft snapshots (default 8192)")
 	flags.Uint64Var(&c.TrailingLogs, "trailing-logs", 0, "log entries to keep after a snapshot (default 10240)")
 	flags.Lookup("snapshot-threshold").Hidden = true
 	flags.Lookup("trailing-logs").Hidden = true

@@ -18,7 +18,7 @@ import (
 
 // TLS returns the command 'muster tls'.
 func TLS(p *cli.Program) *cobra.Command {
-	cmd := cli.CommandGroup("tls", "Make the certificates and keys of a secure cluster", tlsInit(p), tlsIssue(p))
+	cmd := cli.CommandGroup("tls", "Create certificates and keys for a secure cluster", tlsInit(p), tlsIssue(p))
 	for _, sub := range cmd.Commands() {
 		cli.LimitCommonFlags(sub)
 	}
@@ -35,12 +35,12 @@ type tlsFlags struct {
 func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&f.dir, "dir", "pki", "directory of the CA")
+	flags.StringVar(&f.dir, "dir", "pki", "directory containing the CA")
 	flags.StringArrayVar(&f.nodes, "node", nil,
-		"a node and the host names or IP addresses at which clients reach it: `NAME=HOST,...`; can be repeated")
-	flags.StringVar(&f.cluster, "cluster", "", "name of the cluster in the certificates (default "+defaultCluster+")")
+		"node name and the hostnames or IP addresses that clients use to reach it, as `NAME=HOST,...`; can be repeated")
+	flags.StringVar(&f.cluster, "cluster", "", "cluster name to put in the certificates (default "+defaultCluster+")")
 	flags.Var((*cli.Lifetime)(&f.expires), "expires",
-		"how long the certificates last (default as long as the CA for nodes, 90d for operators)")
+		"certificate lifetime (default the CA's lifetime for nodes, 90d for operators)")
 }
 
 // subjects validates the flags, and returns who gets a certificate.
@@ -66,7 +66,7 @@ func (f *tlsFlags) subjects() (subjects []auth.Subject, _ error) {
 			return nil, cli.Usagef("--%s: %w", s.Role, err)
 		}
 		if slices.ContainsFunc(subjects[:n], func(other auth.Subject) bool { return other.Name == s.Name }) {
-			return nil, cli.Usagef("two certificates would have the directory %s: choose another name", s.Name)
+			return nil, cli.Usagef("duplicate name %q: each node and operator must have its own directory", s.Name)
 		}
 	}
 	return subjects, nil
@@ -76,25 +76,25 @@ func tlsInit(p *cli.Program) *cobra.Command {
 	f := tlsFlags{operators: []string{"operator"}}
 	cmd := &cobra.Command{
 		Use:   "init --node NAME=HOST,... [--node ...]",
-		Short: "Make a CA, and a TLS directory for each node and for the operator",
-		Long: `Make a certificate authority (CA), a TLS directory for each node, and one for the operator. It
-overwrites nothing.
+		Short: "Create a CA and TLS directories for the nodes and the operator",
+		Long: `Create a certificate authority (CA), a TLS directory for each node, and one for the operator. Existing
+files are never overwritten.
 
-Copy each node's TLS directory to its machine, and start the node with --tls-dir. Clients need only ca.crt. Keep
-ca.key away from the nodes, because it can issue an operator's certificate. A node without hosts gets a certificate
+Copy each node's TLS directory to its machine and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key
+off the nodes, because it can be used to issue operator certificates. A node specified without hosts gets a certificate
 for the loopback interface.
 
-The CA lasts ten years, and so do the certificates of the nodes. The operator's certificate lasts 90 days, so give
-tokens to programs that run unattended.
+The CA and the node certificates are valid for ten years. The operator certificate is valid for 90 days, so use tokens
+for programs that run unattended.
 
-If each node has an IP address, its directory also gets the settings of its machine: muster.yaml for the node, and
-client.env for the other units. With the package, copy the content of the directory to /etc/muster, start the unit
-muster, and run 'muster cluster init' once.`,
+If every node has an IP address, each directory also contains configuration for that machine: muster.yaml for the node
+and client.env for the other systemd units. If you installed the deb or rpm package, copy the directory's contents to
+/etc/muster, start muster.service, and run 'muster cluster init' once.`,
 		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
 			if len(f.nodes) == 0 {
-				return cli.Usagef("--node is missing: give each node with its address, such as --node n1=10.0.0.1")
+				return cli.Usagef("--node is required; specify each node and its address, such as --node n1=10.0.0.1")
 			}
 			subjects, err := f.subjects()
 			if err != nil {
@@ -102,8 +102,8 @@ muster, and run 'muster cluster init' once.`,
 			}
 			err = auth.Init(f.dir, f.cluster, subjects...)
 			if errors.Is(err, fs.ErrExist) {
-				return fmt.Errorf("%w; nothing was changed: "+
-					"use 'muster tls issue' for more certificates, or another --dir", err)
+				return fmt.Errorf("%w; nothing was changed; "+
+					"use 'muster tls issue' to add certificates, or choose a different --dir", err)
 			}
 			if err != nil {
 				return err
@@ -122,12 +122,12 @@ muster, and run 'muster cluster init' once.`,
 func describeDirectories(p *cli.Program, dir string, subjects []auth.Subject) error {
 	rows := [][]string{
 		{filepath.Join(dir, auth.CAFile), "for all clients: --ca-file", ""},
-		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it away from the nodes", ""},
+		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it off the nodes", ""},
 	}
 	for _, s := range subjects {
-		use := "--tls-dir of the command line; has all permissions"
+		use := "--tls-dir for the CLI; grants all permissions"
 		if s.Role == auth.RoleNode {
-			use = "--tls-dir of node " + s.Name
+			use = "--tls-dir for node " + s.Name
 		}
 		pair, err := auth.OpenKeyPair(filepath.Join(dir, s.Name))
 		if err != nil {
@@ -153,15 +153,15 @@ func tlsIssue(p *cli.Program) *cobra.Command {
 	var services bool
 	cmd := &cobra.Command{
 		Use:   "issue (--node NAME[=HOST,...] | --operator NAME | --services)",
-		Short: "Issue a further certificate, or renew one",
-		Long: `Issue a certificate with a new key, in the directory with the name of the node or the operator.
+		Short: "Issue or renew a certificate",
+		Long: `Issue a certificate with a new key, and write both to the directory named after the node or operator.
 
-The directory also gets the present ca.crt from --dir, and that of a node gets gossip.keys, services.crt and
-services.key. A node without hosts keeps those that it had. Nothing is written if the node could not start with the
-files. A running node uses them within a second. The old certificate stays valid until it expires.
+The current ca.crt is copied there from --dir. For a node, so are gossip.keys, services.crt and services.key. A node
+specified without hosts keeps its existing hosts. Nothing is written if the node would be unable to start with the new
+files. A running node picks them up within a second. The old certificate remains valid until it expires.
 
---services copies only services.crt and services.key from --dir into the directories of all nodes there. A rotation
-needs that.`,
+With --services, only services.crt and services.key are copied from --dir to every node directory below it. This is
+required when rotating the services CA.`,
 		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
   muster tls issue --dir pki --node n1 --node n2 --node n3
   muster tls issue --dir pki --operator anna --expires 24h`,
@@ -172,11 +172,11 @@ needs that.`,
 				return err
 			}
 			if len(subjects) == 0 && !services {
-				return cli.Usagef("--node, --operator or --services is missing")
+				return cli.Usagef("one of --node, --operator or --services is required")
 			}
 			ca, err := auth.OpenCA(f.dir, f.cluster)
 			if err != nil {
-				return fmt.Errorf("%w; --dir must be a directory that 'muster tls init' has made", err)
+				return fmt.Errorf("%w; --dir must be a directory created by 'muster tls init'", err)
 			}
 			if services {
 				dirs, err := ca.CopyServicesCA()
@@ -188,6 +188,9 @@ needs that.`,
 			}
 			for _, s := range subjects {
 				certificate, err := ca.Issue(s)
+				if errors.Is(err, auth.ErrHostsRequired) {
+					return fmt.Errorf("%w with --node %s=HOST", err, s.Name)
+				}
 				if err != nil {
 					return err
 				}
@@ -198,8 +201,9 @@ needs that.`,
 			return nil
 		},
 	}
-	f.addTo(cmd, "that of the CA")
-	cmd.Flags().StringArrayVar(&f.operators, "operator", nil, "`NAME` of an operator; can be repeated")
-	cmd.Flags().BoolVar(&services, "services", false, "copy the services' CA to the directories of all nodes")
+	f.addTo(cmd, "the CA's cluster name")
+	cmd.Flags().StringArrayVar(&f.operators, "operator", nil,
+		"`NAME` of an operator to issue a certificate for; can be repeated")
+	cmd.Flags().BoolVar(&services, "services", false, "copy the services CA to every node's directory")
 	return cmd
 }

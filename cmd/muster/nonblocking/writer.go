@@ -1,4 +1,5 @@
-// Package nonblocking lets a process continue while the reader of its output is slow or gone.
+// Package nonblocking provides a writer that keeps a process from blocking when the reader of its
+// output is slow or has gone away.
 package nonblocking
 
 import (

@@ -45,7 +45,8 @@ func CheckLocal(ctx context.Context, addresses []Address) error {
 		}
 		host, port, _ := net.SplitHostPort(a.Address)
 		if other := flags[a.Address]; other != "" && port != "0" {
-			return cli.Usagef("%s and %s are both %s: choose another port for one of them", other, a.Flag, a.Address)
+			return cli.Usagef("%s and %s are both set to %s; choose a different port for one of them",
+				other, a.Flag, a.Address)
 		}
 		flags[a.Address] = a.Flag
 		if err := tryListen(ctx, "udp", net.JoinHostPort(host, "0")); err != nil {
@@ -74,12 +75,12 @@ func tryListen(ctx context.Context, network, address string) error {
 func (a Address) Explain(err error) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
-		return fmt.Errorf("%s already listens on %s: stop it, or choose another port with %s",
+		return fmt.Errorf("%s is already listening on %s; stop it, or choose another port with %s",
 			portOwner(a.Address), a.Address, a.Flag)
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
-		return fmt.Errorf("%s is not an address of this machine: choose one with %s", a.Address, a.Flag)
+		return fmt.Errorf("%s is not an address of this machine; set a local address with %s", a.Address, a.Flag)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("this user is not allowed to listen on %s: choose a port above 1023 with %s",
+		return fmt.Errorf("permission denied to listen on %s; choose a port above 1023 with %s",
 			a.Address, a.Flag)
 	default:
 		return fmt.Errorf("%s: %w", a.Flag, err)

@@ -1,5 +1,5 @@
-// Package ports opens and chooses the ports of commands, explains why a port is not available, and
-// serves Go's profiles.
+// Package ports allocates and opens the ports that commands listen on, explains why a port is
+// unavailable, and serves pprof profiles.
 //
 // This package is part of the command line. It is not a stable API.
 package ports

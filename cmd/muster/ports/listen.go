@@ -23,7 +23,7 @@ func ServeHTTP(ctx context.Context, listener net.Listener, handler http.Handler)
 // ListenTCP listens on an address. Its errors name the flag that has set the address.
 func ListenTCP(ctx context.Context, address, flag string) (*net.TCPListener, error) {
 	if _, _, err := net.SplitHostPort(address); err != nil {
-		return nil, cli.Usagef("%s must be a host with a port, such as 127.0.0.1:7380, not %q", flag, address)
+		return nil, cli.Usagef("invalid %s %q: must be host:port, such as 127.0.0.1:7380", flag, address)
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
 	if err != nil {

@@ -23,13 +23,13 @@ func WithPprof(cmd *cobra.Command, allowedHosts *[]string) *cobra.Command {
 	var address string
 	cli.AddSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
 		settings.StringVar(&address, "pprof-addr", "",
-			"loopback address for Go's profiles, such as 127.0.0.1:6060 (default no profiles)")
+			"loopback address on which to serve pprof profiles, such as 127.0.0.1:6060 (default disabled)")
 	})
 	run := cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if address != "" && !server.IsLoopback(address) {
-			return cli.Usagef("--pprof-addr must be a loopback address with a port, such as 127.0.0.1:6060, not %q: "+
-				"profiles have no authentication; from another machine, use ssh -L or kubectl port-forward", address)
+			return cli.Usagef("invalid --pprof-addr %q: must be a loopback address and port, such as 127.0.0.1:6060, "+
+				"because pprof is unauthenticated; for remote access, use ssh -L or kubectl port-forward", address)
 		}
 		// 'muster server --check' must work while the node runs, and that node has the port.
 		onlyCheck, _ := cmd.Flags().GetBool("check")

@@ -34,22 +34,22 @@ func Demo(p *cli.Program) *cobra.Command {
 	var allowedHosts cli.DomainNames
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Run a cluster with sample services, and kill its leader",
-		Long: `Run three server processes and eight sample services of a shop on the loopback interface.
-The services call each other through the SDK. A live line shows the calls. All data is deleted at exit.
-A browser can visit the shop through an ingress port, which is the HTTP port plus 8.
+		Short: "Run an interactive demo cluster with sample services",
+		Long: `Run three server processes and a sample shop made up of eight services, all on the loopback interface.
+The services call each other through the SDK, and a status line shows live call statistics. All data is deleted on exit.
+You can open the shop in a browser through an ingress port, which is the HTTP port plus 8.
 
-Keys, which are also read from a pipe:
+Keys (also accepted from a pipe):
   k  kill the leader with SIGKILL; it restarts after 10 s
   p  pause an instance of payments
-  f  make an instance of payments fail with status 500, while its health check passes
-  r  repair the paused and the failing instance, and restart a killed node immediately
+  f  make an instance of payments fail with status 500 while still passing its health check
+  r  repair the paused and failing instances, and restart a killed node immediately
   g  roll out a good version of payments
-  b  roll out a bad version, which fails a fifth of its calls, and watch the rollback
-  t  print a recent trace, by preference one with a retry
+  b  roll out a bad version that fails 20% of its calls, and watch the rollback
+  t  print a recent trace, preferably one with a retry
   q  quit
 
-With OTEL_EXPORTER_OTLP_ENDPOINT, the nodes and the sample services also export their traces.`,
+If OTEL_EXPORTER_OTLP_ENDPOINT is set, the nodes and the sample services also export their traces.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			layout, err := chooseDemoPorts(cmd.Context(), p, port)
@@ -103,7 +103,7 @@ func chooseDemoPorts(ctx context.Context, p *cli.Program, port int) (*demoPorts,
 			d.dev.httpPort += step
 		}
 		if d.dev.httpPort != first {
-			fmt.Fprintf(p.Stderr, "The default ports from %d are in use. The demo uses ports from %d.\n",
+			fmt.Fprintf(p.Stderr, "The default ports starting at %d are in use. Using ports starting at %d instead.\n",
 				first, d.dev.httpPort)
 		}
 	}

@@ -67,9 +67,9 @@ func Dev(p *cli.Program, version string, startNode nodeadmin.StartFunc) *cobra.C
 	d := devCommand{version: version, startNode: startNode}
 	cmd := &cobra.Command{
 		Use:   "dev",
-		Short: "Run a cluster on this machine for development",
-		Long: `Run a cluster on the loopback interface in a single process. The nodes are real and use Raft over TCP.
-Each node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports of the next node are higher by 10.`,
+		Short: "Run a local development cluster",
+		Long: `Run a cluster on the loopback interface in a single process. These are real nodes that run Raft over TCP.
+Each node uses four consecutive ports for HTTP, Raft, gossip and DNS, starting 10 above those of the previous node.`,
 		Example: `  muster dev
   muster dev --nodes 1 --data-dir data`,
 		Args: cli.ExactArgs(),
@@ -86,8 +86,8 @@ Each node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports
 	flags.IntVar(&d.httpPort, "http-port", 7300, "HTTP port of the first node; 0 chooses free ports")
 	cli.AllowZero(flags, "http-port")
 	flags.StringVar(&d.dataDir, "data-dir", "",
-		"directory for the data of the nodes (default a temporary one, deleted at exit)")
-	flags.BoolVar(&d.secure, "secure", false, "run a secure cluster, with TLS and tokens")
+		"directory for node data (default a temporary directory that is deleted on exit)")
+	flags.BoolVar(&d.secure, "secure", false, "run a secure cluster with TLS and tokens")
 	flags.Var((*cli.DomainNames)(&d.allowedHosts), "allowed-host", cli.AllowedHostHelp)
 	flags.Var((*cli.DomainNames)(&d.dnsDomains), "dns-domain", cli.DNSDomainHelp)
 	d.log.AddTo(flags, "error")
@@ -96,11 +96,11 @@ Each node uses four consecutive ports, for HTTP, Raft, gossip and DNS. The ports
 
 func (d *devCommand) validate() error {
 	if d.nodes < 1 || d.nodes > membership.MaxInitialVoters {
-		return cli.Usagef("--nodes must be 1 to %d, not %d", membership.MaxInitialVoters, d.nodes)
+		return cli.Usagef("invalid --nodes %d: must be between 1 and %d", d.nodes, membership.MaxInitialVoters)
 	}
 	last := d.httpPort + (d.nodes-1)*portStep + portsPerNode - 1
 	if d.httpPort < 0 || last > maxPort {
-		return cli.Usagef("--http-port: the nodes would need the ports %d to %d, but ports are between 1 and 65535",
+		return cli.Usagef("invalid --http-port: the nodes would use ports %d to %d, outside the range 1 to 65535",
 			d.httpPort, last)
 	}
 	return nil
@@ -115,9 +115,9 @@ func runDev(ctx context.Context, p *cli.Program, d *devCommand) (err error) {
 	dirInfo := d.dataDir
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "muster-dev-"); err != nil {
-			return fmt.Errorf("create a temporary directory: %w; choose one with --data-dir", err)
+			return fmt.Errorf("create temporary directory: %w; specify a directory with --data-dir", err)
 		}
-		dirInfo = dir + " (deleted at exit)"
+		dirInfo = dir + " (deleted on exit)"
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	}
 
@@ -206,6 +206,7 @@ func (d *devCommand) startNodes(ctx context.Context, dir string, log *slog.Logge
 			Join:            join,
 			BootstrapExpect: d.nodes,
 			RaftMultiplier:  1,
+			FieldNames:      nodeadmin.FlagNames(),
 			MemoryLimit:     d.memory,
 			AllowedHosts:    d.allowedHosts,
 			DNSDomains:      d.dnsDomains,
@@ -314,7 +315,7 @@ func (d *devCommand) printBanner(w io.Writer, nodes []*devNode, duration time.Du
 		b.WriteString(d.tls.firstSteps(first, last))
 	} else {
 		b.WriteString(firstSteps(first, last))
-		fmt.Fprintf(&b, "\nOr ask DNS, or Consul's API:\n\n  %s\n  curl %s/v1/health/service/hello\n",
+		fmt.Fprintf(&b, "\nOr query DNS or the Consul-compatible API:\n\n  %s\n  curl %s/v1/health/service/hello\n",
 			demo.DigCommand(nodes[0].DNSAddr(), "hello"), first)
 	}
 	fmt.Fprintf(&b, "\nThe data is in %s. Press Ctrl-C to stop.\n", dataDir)

@@ -65,7 +65,7 @@ func (d devTLSDir) createToken(ctx context.Context, node string) error {
 	call := apiclient.CreateToken(api.CreateTokenRequest{Name: "dev", Permissions: permissions})
 	created, err := apiclient.Retry(ctx, client, call)
 	if err != nil {
-		return fmt.Errorf("create a token: %w", err)
+		return fmt.Errorf("create token: %w", err)
 	}
 	return os.WriteFile(d.tokenFile(), []byte(created.Body.Secret+"\n"), 0o600)
 }
@@ -73,22 +73,22 @@ func (d devTLSDir) createToken(ctx context.Context, node string) error {
 // firstSteps returns commands to try on the secure cluster.
 func (d devTLSDir) firstSteps(first, last string) string {
 	return fmt.Sprintf(`
-The cluster is secure. This token may change all services, and signs you in to the dashboard:
+The cluster is secure. This token can modify all services and signs you in to the dashboard:
 
   export MUSTER_ADDR=%[1]s MUSTER_CA_FILE=%[3]s MUSTER_TOKEN_FILE=%[4]s
   muster register hello --address 127.0.0.1 --port 8081
   muster discover hello
 
-A call without a token is refused:
+Requests without a token are rejected:
 
   curl --cacert %[3]s %[2]s/v1/services/hello
 
-The operator's certificate creates tokens with fewer permissions:
+Use the operator certificate to create tokens with fewer permissions:
 
   muster token create reader --read hello --tls-dir %[5]s
 
-The token also gets certificates for mutual TLS between services; docs/guides/mutual-tls.md has an example.
-Say who may call a service:
+The token can also request certificates for mutual TLS between services; see docs/guides/mutual-tls.md for an example.
+Allow a caller to reach a service:
 
   muster allow hello shop --tls-dir %[5]s
   muster access hello

@@ -1,4 +1,5 @@
-// Package quickstart has the commands that run a cluster on one machine, to try Muster: demo and dev.
+// Package quickstart implements the demo and dev commands, which run a local cluster for trying out
+// Muster.
 //
 // This package is part of the command line. It is not a stable API.
 package quickstart

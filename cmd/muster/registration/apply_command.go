@@ -11,6 +11,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cmd/muster/access"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/registrar"
@@ -25,9 +26,9 @@ func Apply(p *cli.Program) *cobra.Command {
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
-		Short: "Register the instances and set the policies of YAML files",
-		Long: `Register the instances and set the policies of YAML files. Only the difference is written, and only
-after all files and all permissions have been checked. The instances have no lease, and the nodes run their checks.
+		Short: "Apply instances and policies from YAML files",
+		Long: `Register the instances and set the policies defined in YAML files. All files and permissions are checked
+first, and only the differences are written. The instances have no lease; the nodes run their health checks.
 
   owner: databases
   instances:
@@ -35,14 +36,14 @@ after all files and all permissions have been checked. The instances have no lea
   policies:
     payments: {timeout: 2s}
 
-An instance can also have id, zone, weight, tags, metadata and identity. The command changes only the instances of the
-files' owners. With --prune, give it all files of an owner: it deregisters the instances that they do not have.
-Subdirectories are not read. If somebody else has registered an entry, the command writes nothing, says how to take the
-entry over, and exits with status 6. So does a dry run.
+An instance can also set id, zone, weight, tags, metadata and identity. The command only changes instances that belong
+to the owners named in the files. When using --prune, pass all of an owner's files, because any instance that they do
+not list is deregistered. Subdirectories are not read. If an entry is already registered by someone else, the command
+writes nothing, explains how to take the entry over, and exits with status 6, even in a dry run.
 
-A policy has the fields that 'muster policy --help' lists. Without split or access, it leaves these as they are. No
-policy is deleted. A file that begins to enforce access rules must pass the checks of 'muster enforce', and
-only that command ends the enforcement.`,
+See 'muster policy --help' for the fields of a policy. If a policy omits split or access, the current value is kept.
+Policies are never deleted. A file that turns on enforcement of access rules must pass the same checks as
+'muster enforce', and only that command can turn enforcement off.`,
 		Example: `  muster apply -f databases.yaml
   muster apply -f services/ --prune --dry-run`,
 		Args: cli.ExactArgs(),
@@ -65,6 +66,9 @@ only that command ends the enforcement.`,
 				return access.CheckRulesOfFile(ctx, p, service, old, next)
 			}
 			result, err := set.Apply(ctx, client, options)
+			if conflicts, ok := errors.AsType[*files.ConflictsError](err); ok {
+				return explainConflicts(conflicts.Conflicts)
+			}
 			if err != nil {
 				return err
 			}
@@ -73,18 +77,46 @@ only that command ends the enforcement.`,
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&arguments, "file", "f", nil,
-		"`file`, directory with .yaml, .yml or .json files, or - for the standard input; can be repeated")
+		"`file` to apply, a directory of .yaml, .yml or .json files, or - for standard input; can be repeated")
 	flags.BoolVar(&options.Prune, "prune", false,
-		"deregister the instances of the owners that the files no longer have")
-	flags.BoolVar(&options.DryRun, "dry-run", false, "print the difference, and change nothing")
-	flags.BoolVar(&remove, "remove", false, "deregister all instances of the owners")
+		"deregister instances that belong to the files' owners but are no longer listed")
+	flags.BoolVar(&options.DryRun, "dry-run", false, "print the changes without applying them")
+	flags.BoolVar(&remove, "remove", false, "deregister all instances that belong to the files' owners")
 	return cmd
+}
+
+// explainConflicts returns an error that lists the conflicts and how to resolve each of them.
+func explainConflicts(conflicts []files.Conflict) error {
+	var lines []string
+	for _, c := range conflicts {
+		lines = append(lines, c.String())
+		lines = append(lines, howToTakeOver(c)...)
+	}
+	return fault.Conflictf("nothing was written; remove these conflicting entries or take them over:\n%s",
+		strings.Join(lines, "\n"))
+}
+
+// howToTakeOver returns indented lines that explain how an entry can replace the instance it conflicts with.
+func howToTakeOver(c files.Conflict) []string {
+	deregister := fmt.Sprintf("run 'muster deregister %s %s' and apply again", c.Other.Service, c.Other.ID)
+	if c.Other.Lease != nil {
+		return []string{"  to take it over, stop the process that sends its heartbeats, then " + deregister}
+	}
+	withoutGap := fmt.Sprintf("rerun the original 'muster register' command with --meta %s=%s and apply again",
+		registrar.OwnerKey, c.Entry.Instance.Metadata[registrar.OwnerKey])
+	if c.IsBetweenFiles() {
+		withoutGap = "remove it from the other owner's file and apply all files of both owners with --prune"
+	}
+	if c.Other.ID != c.Entry.Instance.ID {
+		withoutGap = fmt.Sprintf("set the entry's id to %s, then %s", c.Other.ID, withoutGap)
+	}
+	return []string{"  to take it over, " + deregister, "  or, to avoid a gap in discovery, " + withoutGap}
 }
 
 // readFiles returns the errors of all files together.
 func readFiles(arguments []string) (*files.Set, error) {
 	if len(arguments) == 0 {
-		return nil, errors.New("--file is missing: a file, a directory, or - for the standard input")
+		return nil, errors.New("--file is required: specify a file, a directory, or - for standard input")
 	}
 	var set files.Set
 	var errs []error
@@ -117,7 +149,7 @@ func filesOf(argument string) (names []string, err error) {
 		}
 	}
 	if err == nil && len(names) == 0 {
-		err = fmt.Errorf("the directory %s has no .yaml, .yml or .json files; its subdirectories are not read",
+		err = fmt.Errorf("directory %s contains no .yaml, .yml or .json files (subdirectories are not read)",
 			argument)
 	}
 	return names, err

@@ -18,10 +18,10 @@ func Health(p *cli.Program) *cobra.Command {
 	var report api.HealthReport
 	cmd := &cobra.Command{
 		Use:   "health SERVICE ID healthy|unhealthy|unknown",
-		Short: "Report the status of an instance or of one of its checks",
-		Long: `Report the status of an instance. It stays until the next report, and the instance has the worst status
-of its report, its lease and its checks. With --check, report the status of a check instead. That lasts until the
-check has another result.`,
+		Short: "Report the health of an instance or one of its checks",
+		Long: `Report the health of an instance. The reported status remains in effect until the next report. The
+overall status of an instance is the worst of its reported status, its lease and its checks. With --check, the command
+overrides the status of that check instead, until the check produces a different result.`,
 		Example: `  muster health payments payments-1 unhealthy --output "out of memory"
   muster health payments payments-1 healthy --check http`,
 		Args:              cli.ExactArgs("SERVICE", "ID", strings.Join(cli.ReportableStatuses, "|")),
@@ -35,16 +35,16 @@ check has another result.`,
 			return cli.Send(cmd.Context(), p, apiclient.ReportHealth(args[0], args[1], report), showStatus)
 		},
 	}
-	cmd.Flags().StringVar(&report.Output, "output", "", "reason for the status")
-	cmd.Flags().StringVar(&report.Check, "check", "", "check to report (default the instance itself)")
+	cmd.Flags().StringVar(&report.Output, "output", "", "message explaining the reported status")
+	cmd.Flags().StringVar(&report.Check, "check", "", "name of the check to report on (default the instance itself)")
 	return cmd
 }
 
 func showStatus(response apiclient.Response[registry.Instance]) string {
 	i := response.Body
-	status := cmp.Or(cli.StatusOf(&i), "neither in maintenance nor registered")
+	status := cmp.Or(cli.StatusOf(&i), "out of maintenance, but not registered")
 	if host := i.Maintenance.Host; host != "" {
-		status += " with its host " + host
+		status += " via host " + host
 	}
 	return fmt.Sprintf("%s %s is now %s (index %d)\n", i.Spelling(), i.ID, status, response.Index)
 }

@@ -29,30 +29,30 @@ type registrationFlags struct {
 
 func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&r.instance.Address, "address", "",
-		"IP address or host name for clients (default the one from which this machine reaches the nodes)")
-	flags.IntVar(&r.instance.Port, "port", 0, "port for clients (required)")
-	flags.StringVar(&r.instance.ID, "id", "", "id of the instance, unique in the service (default ADDRESS:PORT)")
+		"IP address or host name that clients connect to (default the local address used to reach the nodes)")
+	flags.IntVar(&r.instance.Port, "port", 0, "port that clients connect to (required)")
+	flags.StringVar(&r.instance.ID, "id", "", "instance ID, unique within the service (default ADDRESS:PORT)")
 	flags.StringArrayVar(&r.instance.Tags, "tag", nil,
-		"one `tag` of the instance, which may contain commas; can be repeated")
-	flags.Var(r.metadata, "meta", "metadata of the instance; can be repeated")
-	flags.StringVar(&r.instance.Zone, "zone", "", "zone of the instance")
-	flags.IntVar(&r.instance.Weight, "weight", 0, "share of the traffic, 1 to 65535 (default 100)")
+		"`tag` to add to the instance (not split on commas); can be repeated")
+	flags.Var(r.metadata, "meta", "instance metadata; can be repeated")
+	flags.StringVar(&r.instance.Zone, "zone", "", "zone that the instance runs in")
+	flags.IntVar(&r.instance.Weight, "weight", 0, "relative share of traffic, from 1 to 65535 (default 100)")
 	flags.BoolVar(&r.instance.Identity, "mtls", false,
-		"the application itself accepts mutual TLS, with the certificate of the service")
+		"declare that the application terminates mTLS itself, using the service's certificate")
 	flags.DurationVar(&r.ttl, "ttl", 0,
-		"lease: the instance becomes unhealthy without a heartbeat for this long (default no lease)")
+		"lease TTL; the instance becomes unhealthy after this long without a heartbeat (default no lease)")
 	flags.DurationVar(&r.deregisterAfter, "deregister-after", 0,
-		"deregister the instance this long after its lease has expired (default never, or 72h with --keep)")
+		"deregister the instance this long after its lease expires (default never, or 72h with --keep)")
 	flags.StringVar(&r.checkHTTP, "check-http", "",
-		"health check with an HTTP request for this path, for example /health")
+		"add an HTTP health check for this path, such as /health")
 	flags.StringVar(&r.checkHTTPS, "check-https", "",
-		"health check with an HTTPS request for this path, for example /health")
-	flags.BoolVar(&r.skipVerify, "check-tls-skip-verify", false, "accept any certificate in the HTTPS check")
-	flags.BoolVar(&r.checkTCP, "check-tcp", false, "health check with a TCP connection")
-	flags.BoolVar(&r.checkGRPC, "check-grpc", false, "health check with the gRPC health service")
-	flags.DurationVar(&r.interval, "interval", 0, "time between two health checks (default 10s)")
+		"add an HTTPS health check for this path, such as /health")
+	flags.BoolVar(&r.skipVerify, "check-tls-skip-verify", false, "skip certificate verification in the HTTPS check")
+	flags.BoolVar(&r.checkTCP, "check-tcp", false, "add a TCP health check")
+	flags.BoolVar(&r.checkGRPC, "check-grpc", false, "add a gRPC health check")
+	flags.DurationVar(&r.interval, "interval", 0, "interval between health checks (default 10s)")
 	cli.AllowZero(flags, "port") // The method build reports the port 0 as missing.
-	cli.ExplainZero(flags, "weight", "to take an instance out of the traffic, use 'muster maintenance'")
+	cli.ExplainZero(flags, "weight", "to stop sending traffic to an instance, use 'muster maintenance'")
 }
 
 // build returns the instance that the flags describe.
@@ -89,7 +89,7 @@ func (r *registrationFlags) build(service string) (registry.Instance, error) {
 	case r.ttl == 0 && r.deregisterAfter != 0:
 		return i, cli.Usagef("--deregister-after requires --ttl")
 	case i.Port == 0:
-		return i, cli.Usagef("--port is missing: the port for clients")
+		return i, cli.Usagef("--port is required: specify the port that clients connect to")
 	case i.ID != "" && !registry.ValidName(i.ID):
 		return i, cli.InvalidName("--id", i.ID)
 	case r.skipVerify && r.checkHTTPS == "":
@@ -111,7 +111,7 @@ func setAddress(ctx context.Context, p *cli.Program, address *string) (err error
 		return nil
 	}
 	if *address, err = p.Connection.LocalAddress(ctx); err != nil {
-		return fmt.Errorf("find the address of this machine, which is the default of --address: %w", err)
+		return fmt.Errorf("detect local address (the default for --address): %w", err)
 	}
 	return nil
 }

@@ -20,15 +20,16 @@ func Maintenance(p *cli.Program) *cobra.Command {
 	var drain time.Duration
 	cmd := &cobra.Command{
 		Use:   "maintenance [SERVICE ID on|off | --host HOST on|off]",
-		Short: "Take an instance or a machine out of discovery for a while, or list them",
-		Long: `With 'on', take an instance out of discovery without deregistering it. With 'off', put it back. Without
-arguments, list all instances and hosts in maintenance.
+		Short: "Enable, disable or list maintenance for instances and hosts",
+		Long: `Use 'on' to remove an instance from discovery without deregistering it, and 'off' to restore it. With no
+arguments, the command lists all instances and hosts that are in maintenance.
 
-A maintenance continues after a restart of the application, if the instance is registered again within 24 hours.
-It can be ended while the instance is not registered.
+Maintenance survives an application restart, provided that the instance registers again within 24 hours. It can be
+turned off even while the instance is not registered.
 
-With --host, it covers all instances at an address, also those that register later, and lasts until 'off'. The command
-waits until their callers know, like 'muster deregister --drain'. A token needs the permission to write _hosts.`,
+With --host, maintenance applies to every instance at that address, including any that register later, and lasts until
+it is turned off. Like 'muster deregister --drain', the command waits for callers to acknowledge the change. The token
+must have write permission on _hosts.`,
 		Example: `  muster maintenance payments payments-1 on --reason "deploy of 2.4"
   muster maintenance payments payments-1 off
   muster maintenance --host 10.0.0.7 on --reason "new kernel"`,
@@ -62,28 +63,28 @@ waits until their callers know, like 'muster deregister --drain'. A token needs 
 				p.Connection.Timeout += drain
 				show := func(r apiclient.Response[api.HostMaintenanceResponse]) string {
 					if enabled && r.Body.Instances == 0 {
-						p.Hintf("warning: no instance has this address; " +
-							"names are not resolved, so use the address that 'muster discover' shows")
+						p.Hintf("warning: no instance is registered at this address; " +
+							"host names are not resolved, so use the address shown by 'muster discover'")
 					}
 					instances := cli.CountOf(r.Body.Instances, "instance")
-					return fmt.Sprintf("the maintenance of %s is %s, for %s (index %d)\n%s",
+					return fmt.Sprintf("maintenance for host %s is now %s, affecting %s (index %d)\n%s",
 						r.Body.Host, last, instances, r.Body.Index, cli.ShowDrain(r.Body.DrainResult))
 				}
 				call := apiclient.SetHostMaintenance(strings.Trim(host, "[]"), m, drain)
 				return cli.Send(cmd.Context(), p, call, show)
 			}
 			if site := sitecopy.Site(args[1]); site != "" && enabled {
-				p.Hintf("warning: this is a copy from %s; until you end its maintenance, "+
-					"it gets no calls in later failovers either", site)
+				p.Hintf("warning: this instance is a copy from %s; until you turn maintenance off, "+
+					"it will also be excluded from future failovers", site)
 			}
 			return cli.Send(cmd.Context(), p, apiclient.SetMaintenance(args[0], args[1], m), showStatus)
 		},
 	}
-	cmd.Flags().StringVar(&reason, "reason", "", "reason for the maintenance")
+	cmd.Flags().StringVar(&reason, "reason", "", "reason for enabling maintenance")
 	cmd.Flags().StringVar(&host, "host", "",
-		"address of a machine as its instances have registered it, or the name of a cluster member")
+		"host address, exactly as its instances registered it, or the name of a cluster member")
 	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second,
-		"with --host, time to wait for clients that acknowledge changes")
+		"how long to wait for clients to acknowledge the change (requires --host)")
 	return cmd
 }
 

@@ -58,11 +58,11 @@ func hintKeptInstance(p *cli.Program, old, now *registry.Instance) {
 	hasValidLease := old.Lease != nil && !old.Expired
 	switch {
 	case owner != "" && owner != now.Metadata[registrar.OwnerKey]:
-		p.Hintf("warning: the instance has belonged to %s, which no longer updates or deregisters it; "+
-			"to give it back, deregister it", owner)
+		p.Hintf("warning: this instance was managed by %s, which will no longer update or deregister it; "+
+			"deregister the instance to return it to that owner", owner)
 	case old.RegistrationID != "" && hasValidLease:
-		p.Hintf("warning: a running process keeps this instance registered, so this change will be undone soon; " +
-			"change the settings of that process, or use 'muster maintenance'")
+		p.Hintf("warning: a running process keeps this instance registered, so this change will soon be reverted; " +
+			"reconfigure that process or use 'muster maintenance'")
 	}
 }
 
@@ -75,9 +75,9 @@ func Register(p *cli.Program) *cobra.Command {
 		Short: "Register or replace an instance",
 		Long: `Register or replace an instance.
 
-With --ttl, the instance needs heartbeats, or it becomes unhealthy. With --keep, this command keeps running: it sends
-the heartbeats, registers the instance again if the registry has lost it, and deregisters it on exit. If a newer
-process registers the same id, the command leaves the instance to it and exits with status 6.`,
+With --ttl, the instance becomes unhealthy unless it sends heartbeats. With --keep, the command stays in the
+foreground: it sends the heartbeats, re-registers the instance if the registry loses it, and deregisters it on exit.
+If a newer process registers the same ID, the command yields the instance to that process and exits with status 6.`,
 		Example: `  muster register payments --port 8080
   muster register payments --address 10.0.0.7 --port 8080 --id payments-1 \
       --tag v2 --meta version=2.3.1 --check-http /health
@@ -120,10 +120,9 @@ func Deregister(p *cli.Program) *cobra.Command {
 		Short: "Deregister an instance",
 		Long: `Deregister an instance.
 
-With --drain, the command then waits until all clients that acknowledge changes of the service know that the instance
-is gone. After that, the instance can be stopped without failed calls. The command lists clients that did not
-acknowledge in time. An entry node:NAME is a node whose clients are unknown, because it could not be reached or has
-just started.`,
+With --drain, the command then waits until every client that acknowledges changes to the service has seen the removal,
+after which the instance can be stopped without failing any calls. Clients that do not acknowledge in time are listed.
+An entry of the form node:NAME is a node whose clients are unknown because it was unreachable or has just started.`,
 		Example: `  muster deregister payments payments-1
   muster deregister payments payments-1 --drain 5s && kill $PID`,
 		Args:              cli.ExactArgs("SERVICE", "ID"),
@@ -144,7 +143,7 @@ just started.`,
 			return cli.Send(cmd.Context(), p, apiclient.Deregister(service, id, drain), show)
 		},
 	}
-	cmd.Flags().DurationVar(&drain, "drain", 0, "time to wait for clients that acknowledge changes")
+	cmd.Flags().DurationVar(&drain, "drain", 0, "how long to wait for clients to acknowledge the removal")
 	cli.AllowZero(cmd.Flags(), "drain") // validateDrain refuses 0, and names the valid range.
 	return cmd
 }
@@ -152,7 +151,7 @@ just started.`,
 // validateDrain checks --drain of the commands deregister and run.
 func validateDrain(drain time.Duration) error {
 	if drain <= 0 || drain > api.MaxDrain {
-		return cli.Usagef("--drain must be more than 0s and at most %s, not %s", api.MaxDrain, drain)
+		return cli.Usagef("invalid --drain %s: must be greater than 0s and at most %s", drain, api.MaxDrain)
 	}
 	return nil
 }

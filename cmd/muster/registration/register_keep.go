@@ -50,7 +50,7 @@ func keepUntilSignal(ctx context.Context, p *cli.Program, instance registry.Inst
 		if next == "" {
 			return r.finish(ctx)
 		}
-		fmt.Fprintf(p.Stderr, "muster: the address of this machine has changed from %s to %s\n", instance.Address, next)
+		fmt.Fprintf(p.Stderr, "muster: local address changed from %s to %s\n", instance.Address, next)
 		_ = r.Close(ctx) // After an error, the heartbeats have stopped, and the client keeps trying.
 		instance.Address = next
 		if r.Registration, err = sdk.Register(ctx, instance, client.InBackground()); err != nil {
@@ -107,12 +107,12 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 			return // The caller reports it.
 		case status.State == client.Superseded:
 			fmt.Fprintf(r.stderr, "muster: %s; "+
-				"the application continues without a registration until that process is gone\n", status.Err)
+				"the application will keep running unregistered until that process exits\n", status.Err)
 		case status.Err != nil && !failing:
-			fmt.Fprintf(r.stderr, "muster: can't keep %s %s registered, retrying: %s\n",
+			fmt.Fprintf(r.stderr, "muster: failed to keep %s %s registered, retrying: %s\n",
 				i.Spelling(), i.ID, cli.ErrorMessage(status.Err))
 		case status.Err == nil && failing:
-			fmt.Fprintf(r.stderr, "muster: %s %s is registered again, and heartbeats succeed\n", i.Spelling(), i.ID)
+			fmt.Fprintf(r.stderr, "muster: %s %s is registered again and heartbeats have resumed\n", i.Spelling(), i.ID)
 		}
 		failing = status.Err != nil
 		reregistered = status.Reregistered

@@ -2,6 +2,7 @@ package registration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -151,16 +152,16 @@ func (r *runFlags) announce(p *cli.Program, config proxy.Config) {
 	acceptsMTLS := r.instance.Identity
 	switch {
 	case !r.registers():
-		fmt.Fprintf(p.Stderr, "muster: %s is not registered, because it has no --port%s\n",
+		fmt.Fprintf(p.Stderr, "muster: not registering %s because --port is not set%s\n",
 			r.service, describeProxy(config))
 	case r.forward != "":
 		fmt.Fprintf(p.Stderr, "muster: %s\n", r.describeAdmission())
 	case r.withIdentity && !acceptsMTLS:
-		fmt.Fprintf(p.Stderr, "muster: callers send plain text to port %d; "+
-			"for mutual TLS add --forward, or --mtls if the application accepts it itself\n", r.instance.Port)
+		fmt.Fprintf(p.Stderr, "muster: callers connect to port %d in plaintext; "+
+			"to use mTLS, add --forward, or add --mtls if the application terminates mTLS itself\n", r.instance.Port)
 	}
 	if r.portForChild != 0 {
-		fmt.Fprintf(p.Stderr, "muster: the application must listen at port %d, which it gets in the variable PORT\n",
+		fmt.Fprintf(p.Stderr, "muster: the application must listen on port %d, which is passed to it in $PORT\n",
 			r.portForChild)
 	}
 }
@@ -196,6 +197,9 @@ func (r *runFlags) runRegistered(
 	}
 
 	notYet := func(err error) {
+		if errors.Is(err, process.ErrPortTaken) {
+			err = fmt.Errorf("%w; to run a one-off job, omit --port", err)
+		}
 		fmt.Fprintf(p.Stderr, "muster: not registered yet, retrying: %s%s\n", err, proxyAddresses)
 	}
 	config := process.Config{
@@ -232,11 +236,11 @@ func (r *runFlags) runRegistered(
 func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, proxyAddresses string) {
 	fmt.Fprintf(p.Stderr, "muster: registered %s %s at %s%s\n", i.Spelling(), i.ID, cli.AddressOf(&i), proxyAddresses)
 	if i.Maintenance.Enabled {
-		fmt.Fprintf(p.Stderr, "muster: warning: the instance gets no calls, because it is %s\n", i.Problem())
+		fmt.Fprintf(p.Stderr, "muster: warning: the instance is not receiving traffic because it is %s\n", i.Problem())
 	}
 	if exposed := i.Metadata[api.ExposedKey]; exposed != "" {
-		fmt.Fprintf(p.Stderr, "muster: warning: the application also listens at %s, so it will not start "+
-			"under enforced access rules; %s\n", exposed, r.loopbackAdvice())
+		fmt.Fprintf(p.Stderr, "muster: warning: the application is also listening on %s, so it will fail to start "+
+			"once access rules are enforced; %s\n", exposed, r.loopbackAdvice())
 	}
 }
 
@@ -250,7 +254,7 @@ func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.
 	tracing.LogErrors(log)
 	tracers, stop, err := tracing.Start(ctx, r.service)
 	if err != nil {
-		log.WarnContext(ctx, "the proxy exports no traces", "error", err)
+		log.WarnContext(ctx, "failed to set up tracing for the proxy", "error", err)
 	}
 	return tracers, stop
 }
@@ -265,7 +269,7 @@ func newReadinessReporter(p *cli.Program) *process.ReadinessReporter {
 	var warnOnce sync.Once
 	notify := func(message string) {
 		if err := systemd.Notify(socket, message); err != nil {
-			warnOnce.Do(func() { log("can't report the start to systemd: " + err.Error()) })
+			warnOnce.Do(func() { log("failed to report startup status to systemd: " + err.Error()) })
 		}
 	}
 	return &process.ReadinessReporter{Notify: notify, Log: log}

@@ -50,47 +50,49 @@ func Run(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run SERVICE [flags] [-- COMMAND [ARGUMENT...]]",
 		Short: "Run an application and keep it registered",
-		Long: `Run an application, and keep it registered while it can respond. Without --port, nothing is registered:
-that is for workers and jobs, which only call. Without COMMAND, it registers an application that already runs.
+		Long: `Run an application and keep it registered for as long as it can serve traffic. Without --port, nothing is
+registered, which suits workers and jobs that only make outbound calls. Without COMMAND, the command registers an
+application that is already running.
 
-The instance is registered when its port accepts TCP connections, and is unhealthy while the port refuses them. For an
-application without a TCP port, use --watch-port=false. If the instance is registered already and works, it is taken
-over only when COMMAND itself listens. The application runs even if no node can be reached.
+The instance is registered once its port accepts TCP connections, and is marked unhealthy while the port refuses them.
+If the application has no TCP port, use --watch-port=false. If the instance is already registered and serving, it is
+taken over only once COMMAND itself is listening. The application runs even if no node is reachable.
 
-The start is complete when the instance is healthy, or when the port is open and the registry is down. With automatic
-rollouts, an instance of a new version is also held until its verdict, so a deploy stops at a bad version; see
-'muster rollout enable --help'. Under systemd with Type=notify, 'systemctl restart' waits for this. For other
-supervisors, --ready-addr responds with 503 until then, and with 200 afterwards while the port is open. Use it only
-for an HTTP readiness probe: a TCP probe always passes, and a liveness probe would kill the canary.
+Startup is complete when the instance is healthy, or when the port is open and the registry is down. With automatic
+rollouts, an instance of a new version also waits for the rollout's verdict, so a deploy halts at a bad version; see
+'muster rollout enable --help'. Under systemd with Type=notify, 'systemctl restart' waits for startup to complete. For
+other supervisors, --ready-addr returns 503 until then, and 200 afterwards as long as the port is open. Use it only for
+an HTTP readiness probe: a TCP probe always passes, and a liveness probe would kill the canary.
 
-Signals are passed on to the process. Before SIGTERM and SIGINT, the instance is deregistered, and clients get the
-time of --drain to confirm that. For callers that can't, such as Traefik and DNS, add --shutdown-delay. If the process
-has a --port and ends without such a signal, 'muster why' shows how. On Linux, the process never outlives this command.
+Signals are forwarded to the process. Before SIGTERM or SIGINT is forwarded, the instance is deregistered and clients
+have up to --drain to acknowledge the change. For callers that cannot acknowledge it, such as Traefik and DNS clients,
+add --shutdown-delay. If a process with a --port exits without receiving either signal, 'muster why' shows how it
+exited. On Linux, the process never outlives this command.
 
-The command ends as the process did: with the same exit status, or by the same signal. The status is 127 if COMMAND is
-not found, and 126 if it can't be executed. As the first process of a container, the command also reaps orphaned
-processes. There it can't end by a signal, and exits with 128 plus the number of the signal.
+The command exits with the same status or signal as the process. The status is 127 if COMMAND is not found and 126 if
+it cannot be executed. As PID 1 in a container, the command also reaps orphaned processes. Because PID 1 cannot
+terminate itself with a signal, it exits with 128 plus the signal number instead.
 
-With --proxy, the application can call other services by name, such as http://payments/charge. The command then also
-runs a proxy until the process exits, and sets http_proxy and HTTP_PROXY for the process. It adds localhost to
-no_proxy and NO_PROXY. For Java and Node.js, it extends JAVA_TOOL_OPTIONS, and sets NODE_USE_ENV_PROXY unless
-https_proxy is set. See 'muster proxy --help'.
+With --proxy, the application can call other services by name, as in http://payments/charge. The command runs a proxy
+until the process exits, sets http_proxy and HTTP_PROXY for the process, and adds localhost to no_proxy and NO_PROXY.
+It also extends JAVA_TOOL_OPTIONS for Java and, unless https_proxy is set, sets NODE_USE_ENV_PROXY for Node.js. See
+'muster proxy --help'.
 
-With --identity, the command gets a certificate for the service, and the proxy calls with mutual TLS. If the cluster
-refuses the certificate, the application does not start. With --identity-dir, it starts when the files are there. If it
-accepts mutual TLS with these files, say so with --mtls. On Linux, only root and the user of COMMAND can connect
-to a proxy with an identity.
+With --identity, the command obtains a certificate for the service, and the proxy uses mTLS for outbound calls. If the
+cluster refuses to issue the certificate, the application is not started. With --identity-dir, the application starts
+once the certificate files exist. If it uses those files to terminate mTLS itself, add --mtls. On Linux, only root and
+the user running COMMAND can connect to a proxy that has an identity.
 
-With --forward, the command itself listens at --port. It accepts only mutual TLS there, follows 'muster enforce', and
-passes each connection on to the application. On Linux, these connections come from the network address of this
-machine, because many applications trust 127.0.0.1. The application is probed only until its port opens, and after it
-has refused a connection. On Linux, the start fails if the application also listens on the network, unless
---allow-plain admits everybody anyway.
+With --forward, the command listens on --port itself. It accepts only mTLS, applies the access rules enabled by
+'muster enforce', and forwards each connection to the application. On Linux, forwarded connections originate from the
+machine's network address, because many applications trust 127.0.0.1. The application is probed only until its port
+opens, and again after it refuses a connection. On Linux, startup fails if the application also listens on a network
+interface, unless --allow-plain already admits every caller.
 
-With the port 0, several versions can run on one machine with the same flags. For --port and --forward, the command
-then chooses a free port from 20000 to 29999, and the application must listen at the one in the variable PORT. For
---proxy-tcp 0=postgres, it must connect to 127.0.0.1 at the port in POSTGRES_PORT. On Linux, a version gets the same
-port for clients after a restart, if that port is free.`,
+Port 0 lets several versions run on one machine with the same flags. For --port and --forward, the command picks a free
+port between 20000 and 29999, and the application must listen on the port given in $PORT. With --proxy-tcp 0=postgres,
+the application must connect to 127.0.0.1 on the port given in $POSTGRES_PORT. On Linux, a version keeps the same
+client-facing port across restarts as long as that port is free.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
   muster run shop --port 8000 --proxy-tcp 5432=postgres -- node shop.js
@@ -124,7 +126,7 @@ func checkRunArgs(cmd *cobra.Command, args []string) error {
 	// An empty command usually comes from a variable that a script has not set.
 	hasWordsAfterDash := dash >= 0 && dash < len(args)
 	if !hasWordsAfterDash || args[dash] == "" {
-		return cli.Usagef("the command is missing: write it after --, for example: %s", cli.UsageLine(cmd))
+		return cli.Usagef("missing command: specify it after --, as in: %s", cli.UsageLine(cmd))
 	}
 	return cli.ExactArgs("SERVICE")(cmd, args[:dash])
 }
@@ -133,29 +135,31 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	r.registrationFlags.addTo(settings)
 	r.ttl = client.DefaultTTL
 	settings.Lookup("ttl").DefValue = client.DefaultTTL.String()
-	settings.Lookup("ttl").Usage = "lease: the instance becomes unhealthy without a heartbeat for this long"
-	settings.Lookup("deregister-after").Usage = "deregister the instance this long after its lease has expired " +
+	settings.Lookup("ttl").Usage = "lease TTL; the instance becomes unhealthy after this long without a heartbeat"
+	settings.Lookup("deregister-after").Usage = "deregister the instance this long after its lease expires " +
 		"(default 72h)"
-	settings.Lookup("port").Usage = "port for clients, or 0 for a free one; without it, nothing is registered"
-	settings.Lookup("zone").Usage = "zone of the instance; the proxy prefers instances in this zone"
+	settings.Lookup("port").Usage = "port that clients connect to, or 0 to pick a free port; " +
+		"if omitted, nothing is registered"
+	settings.Lookup("zone").Usage = "zone that the instance runs in; the proxy prefers instances in this zone"
 	settings.BoolVar(&r.watchPort, "watch-port", true,
-		"probe the port, and list the instance only while it accepts TCP connections")
+		"keep the instance in discovery only while its port accepts TCP connections")
 	settings.DurationVar(&r.drain, "drain", defaultRunDrain,
-		"longest time that SIGTERM and SIGINT wait for the deregistration")
+		"maximum time to wait for deregistration before forwarding SIGTERM or SIGINT")
 	settings.DurationVar(&r.shutdownDelay, "shutdown-delay", 0,
-		"time between the drain and the signal, for callers that can't confirm a drain, such as Traefik and DNS")
+		"extra delay between draining and signaling the process, "+
+			"for callers that cannot acknowledge a drain, such as Traefik and DNS clients")
 	cli.AllowZero(settings, "shutdown-delay")
 	settings.StringVar(&r.readyAddr, "ready-addr", "",
-		"`address` for the HTTP readiness probe of Kubernetes, Nomad or Compose, such as :7390 (default none)")
+		"listen `address` for HTTP readiness probes from Kubernetes, Nomad or Compose, such as :7390 (default none)")
 	settings.BoolVar(&r.withProxy, "proxy", false,
-		"run a proxy through which the application calls other services; --proxy-tcp implies it")
+		"run a proxy for the application's calls to other services; implied by --proxy-tcp")
 	r.proxy.ChosenPorts = map[string]int{}
 	r.proxy.AddTo(settings, "proxy-", "127.0.0.1:0")
-	settings.BoolVar(&r.withIdentity, "identity", false, "get a certificate for the service, for mutual TLS")
+	settings.BoolVar(&r.withIdentity, "identity", false, "obtain an mTLS certificate for the service")
 	settings.StringVar(&r.forward, "forward", "",
-		"accept only mutual TLS at --port, for the application at this loopback `address`; implies --identity")
+		"terminate mTLS on --port and forward connections to this loopback `address`; implies --identity")
 	settings.BoolVar(&r.allowPlain, "allow-plain", false,
-		"for a migration: --forward also accepts callers without TLS, until 'muster enforce'")
+		"with --forward, also accept plaintext callers during a migration, until 'muster enforce' is run")
 	r.identity.AddTo(settings)
 }
 
@@ -166,7 +170,7 @@ func (r *runFlags) checkProxyFlags(flags *pflag.FlagSet) (err error) {
 		isForForwarder := r.forward != "" && f.Name == "proxy-cache-file"
 		needsProxy := strings.HasPrefix(f.Name, r.proxy.Prefix) && !isForForwarder
 		if needsProxy && !r.withProxy {
-			err = cli.Usagef("--%s needs --proxy", f.Name)
+			err = cli.Usagef("--%s requires --proxy", f.Name)
 		}
 	})
 	return err
@@ -207,13 +211,14 @@ func (r *runFlags) complete(flags *pflag.FlagSet) (err error) {
 func (r *runFlags) completeForward() (err error) {
 	switch {
 	case r.forward == "" && r.allowPlain:
-		return cli.Usagef("--allow-plain needs --forward")
+		return cli.Usagef("--allow-plain requires --forward")
 	case r.forward == "":
 		return nil
 	case !r.withIdentity:
-		return cli.Usagef("--forward needs a certificate: remove --identity=false")
+		return cli.Usagef("--forward requires a certificate; remove --identity=false")
 	case r.instance.Identity: // --mtls
-		return cli.Usagef("use either --forward, or --mtls for an application that accepts mutual TLS itself")
+		return cli.Usagef("--forward and --mtls are mutually exclusive; " +
+			"use --mtls only if the application terminates mTLS itself")
 	}
 	r.instance.Identity = true
 	// Only a check: what localhost means can depend on an address that is not known yet.
@@ -224,12 +229,12 @@ func (r *runFlags) completeForward() (err error) {
 // checkWithoutPort refuses the flags which show that the user has forgotten --port.
 func (r *runFlags) checkWithoutPort(flags *pflag.FlagSet) error {
 	if len(r.command) == 0 {
-		return cli.Usagef("there is nothing to do: write a command after --, " +
-			"or give the --port of an application that already runs")
+		return cli.Usagef("nothing to do: specify a command after --, " +
+			"or use --port to register an application that is already running")
 	}
 	for _, name := range []string{"forward", "mtls", "check-http", "check-https", "check-tcp", "check-grpc"} {
 		if flags.Changed(name) {
-			return cli.Usagef("--%s needs --port", name)
+			return cli.Usagef("--%s requires --port", name)
 		}
 	}
 	return nil

@@ -36,8 +36,8 @@ func parseForward(text, instanceAddress string) (netip.AddrPort, error) {
 	application, err := netip.ParseAddrPort(literal)
 	isComplete := err == nil && application.Port() != 0
 	if !isComplete || !application.Addr().IsLoopback() {
-		return application, cli.Usagef("--forward must be on loopback, "+
-			"such as 127.0.0.1:8001, because it carries plain text; not %q", text)
+		return application, cli.Usagef("invalid --forward %q: must be a loopback address "+
+			"such as 127.0.0.1:8001, because forwarded traffic is plaintext", text)
 	}
 	application = netip.AddrPortFrom(application.Addr().Unmap(), application.Port())
 	return application, checkIPVersion(application, instanceAddress)
@@ -57,8 +57,8 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 	isIP := net.ParseIP(instanceAddress) != nil
 	needed := loopbackFor(instanceAddress)
 	if isIP && needed.Is4() != application.Addr().Is4() {
-		return cli.Usagef("--forward %s has another IP version than the address %s, so the application would see "+
-			"all callers on loopback and might trust them; use --forward %s",
+		return cli.Usagef("--forward %s uses a different IP version than instance address %s, so all callers would "+
+			"appear to come from loopback and the application might trust them; use --forward %s",
 			application, instanceAddress, netip.AddrPortFrom(needed, application.Port()))
 	}
 	return nil
@@ -66,17 +66,19 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 
 // describeAdmission says which callers get in through the forwarder.
 func (r *runFlags) describeAdmission() string {
-	text := fmt.Sprintf("port %d accepts only mutual TLS, from every service unless the rules of %s are enforced; "+
-		"for a migration, --allow-plain also admits plain callers",
+	text := fmt.Sprintf("port %d accepts only mTLS, from any service unless the access rules for %s are enforced; "+
+		"use --allow-plain to also accept plaintext during a migration",
 		r.instance.Port, r.service)
 	if r.allowPlain {
-		text = fmt.Sprintf("port %d accepts everybody, also in plain text (--allow-plain), "+
-			"unless the rules of %s are enforced; "+
-			"a server that speaks first or has its own TLS gets only callers with an identity",
+		text = fmt.Sprintf("port %d accepts any caller, including plaintext (--allow-plain), "+
+			"unless the access rules for %s are enforced; "+
+			"if the application uses a server-first protocol or its own TLS, "+
+			"only callers with an identity can reach it",
 			r.instance.Port, r.service)
 	}
 	if proxy.ForwardsFromLoopback {
-		text += "; warning: on this system, the application sees all callers on loopback, so it must not trust that"
+		text += "; warning: on this platform, all callers appear to come from loopback, " +
+			"so the application must not trust loopback connections"
 	}
 	return text
 }
@@ -94,8 +96,8 @@ func (r *runFlags) startForwarder(ctx context.Context, sdk *client.Client) (err 
 	}
 	sharesHost := host == "" || net.ParseIP(host).Equal(r.application.Addr().AsSlice())
 	if sharesHost && int(r.application.Port()) == i.Port {
-		return cli.Usagef("--forward %s needs a port of its own: the application listens there, and this "+
-			"command at --port; to use the same number, set --address to another address of this machine", r.forward)
+		return cli.Usagef("--forward %s conflicts with --port: the application and this command cannot listen on the "+
+			"same port; to use the same port number, set --address to a different local address", r.forward)
 	}
 
 	address := net.JoinHostPort(host, strconv.Itoa(i.Port))
@@ -139,14 +141,15 @@ func (r *runFlags) checkExposure(i *registry.Instance) error {
 	listening := sockets.ListeningAt(int(r.application.Port()))
 	isStarting := len(listening) == 0 && len(r.command) > 0 // Only --watch-port=false gets here that early.
 	if isStarting && !r.watchPort && runtime.GOOS == "linux" {
-		return fmt.Errorf("the application must listen at %s", r.application)
+		return fmt.Errorf("the application is not listening on %s", r.application)
 	}
 	exposed := strings.Join(r.exposedAddresses(listening), " and ")
 	if exposed == "" {
 		return nil
 	}
 	if !r.forwarder.AdmitsPlain() {
-		return fmt.Errorf("%w, because it listens at %s; %s", process.ErrExposed, exposed, r.loopbackAdvice())
+		return fmt.Errorf("%w because the application is listening on %s; %s",
+			process.ErrExposed, exposed, r.loopbackAdvice())
 	}
 	i.Metadata = maps.Clone(i.Metadata)
 	if i.Metadata == nil {
@@ -185,6 +188,6 @@ func (r *runFlags) exposedAddresses(listening []sockets.Socket) (exposed []strin
 }
 
 func (r *runFlags) loopbackAdvice() string {
-	return fmt.Sprintf("make it listen only at %s, as with app.listen(port, '%[1]s') in Express, "+
-		"or the option bind, host or listen_addresses of other servers", r.application.Addr())
+	return fmt.Sprintf("bind it to %s only, for example with app.listen(port, '%[1]s') in Express "+
+		"or the bind, host or listen_addresses option in other servers", r.application.Addr())
 }

@@ -22,16 +22,16 @@ func syncCluster(p *cli.Program) *cobra.Command {
 	var f clusterFlags
 	cmd := &cobra.Command{
 		Use:   "cluster NAME",
-		Short: "Call services at another site, and fail over to them",
-		Long: `Copy services from the Muster cluster of another site, but only while they have no healthy instance
-here. So a service that runs at both sites fails over and back, and one that runs only there can always be called.
-NAME is a name of your choice for the other site. The copies belong to the owner cluster:NAME.
+		Short: "Make services at another site available for calls and failover",
+		Long: `Copy services from the Muster cluster at another site whenever they have no healthy local instance.
+A service that runs at both sites fails over and back automatically, and one that runs only at the remote site is always
+reachable. NAME is a name that you choose for the remote site. The copies are owned by cluster:NAME.
 
-Run one sync at each site that needs the other. Its own token needs write for the services, and the token for the
-other site needs read. Callers connect directly to the instances there.
+Run one sync at each site that depends on the other. The local token requires write permission on the services, and the
+remote token requires read permission. Callers connect directly to the remote instances.
 
-While the other cluster can't be read, the sync uses its last list. Stopping the sync deregisters nothing, and the
-copies have a lease of 15 minutes. --dry-run also tells which services could fail over.`,
+While the remote cluster cannot be read, the sync uses the last list it received. Copies have a 15-minute lease, and
+stopping the sync does not deregister them. --dry-run also shows which services are able to fail over.`,
 		Example: `  muster sync cluster west --service payments --service 'search*' \
       --from west1:7300,west2:7300,west3:7300 --from-token-file west.token --from-ca-file west-ca.crt
   muster sync cluster west --remove`,
@@ -42,7 +42,7 @@ copies have a lease of 15 minutes. --dry-run also tells which services could fai
 	cli.AddSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
 		f.addServiceFlag(settings, "required")
 		settings.StringSliceVar(&f.from, "from", nil,
-			"`addresses` of the other site's nodes; HTTPS with --from-ca-file (required)")
+			"`addresses` of the remote site's nodes; uses HTTPS if --from-ca-file is set (required)")
 		addSourceFileFlags(settings, &f.credentials.TokenFile, &f.credentials.CAFile)
 	})
 	f.addTo(cmd.Flags())
@@ -57,7 +57,7 @@ type clusterFlags struct {
 
 func (f *clusterFlags) run(ctx context.Context, p *cli.Program, site string) error {
 	if !sitecopy.ValidSite(site) {
-		return cli.Usagef("NAME: %q is not a valid name for a site: use 1 to 63 characters of A-Z a-z 0-9 . _ -, "+
+		return cli.Usagef("invalid site name %q: must be 1 to 63 characters from A-Z a-z 0-9 . _ -, "+
 			"starting with a letter or a digit", site)
 	}
 	if err := f.services.Validate("--service"); err != nil {
@@ -72,7 +72,7 @@ func (f *clusterFlags) run(ctx context.Context, p *cli.Program, site string) err
 		return cli.Usagef("--service is required: name the services that may be served from %s", site)
 	}
 	if len(f.from) == 0 {
-		return cli.Usagef("--from is required: give the addresses of the nodes in %s", site)
+		return cli.Usagef("--from is required: specify the addresses of the nodes in %s", site)
 	}
 	if f.dryRun {
 		return f.syncOnce(ctx, p, owner, func(ctx context.Context) ([]registrar.Entry, error) {
@@ -106,8 +106,8 @@ func (f *clusterFlags) newSource(site string, local *apiclient.Client, log *slog
 	var err error
 	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, Scatter: true, Logger: log}
 	if source.Remote, err = apiclient.NewWith(options); err != nil {
-		return nil, cli.Usagef("the other site: %w; "+
-			"a secure cluster needs both --from-token-file and --from-ca-file", err)
+		return nil, cli.Usagef("remote cluster: %w; "+
+			"a secure cluster requires both --from-token-file and --from-ca-file", err)
 	}
 	return source, nil
 }
@@ -141,16 +141,16 @@ func describeStatus(s cluster.Status, site string) string {
 	remote := fmt.Sprintf("%s in %s", cli.CountOf(s.Remote, "instance"), site)
 	switch s.State {
 	case cluster.CanFailOver:
-		return "is served here, and can fail over to " + remote
+		return "is served locally and can fail over to " + remote
 	case cluster.NoFallback:
-		return fmt.Sprintf("is served here, but can't fail over: %s has no instance to copy", site)
+		return fmt.Sprintf("is served locally but cannot fail over: %s has no instances to copy", site)
 	case cluster.Refused:
-		return fmt.Sprintf("can't fail over, because its instances in %s are refused", site)
+		return fmt.Sprintf("cannot fail over: the sync refused its instances in %s", site)
 	case cluster.Copied:
-		return "has no healthy instance here, and is served by " + remote
+		return "has no healthy local instances and is served by " + remote
 	case cluster.Down:
-		return fmt.Sprintf("has no healthy instance here, and none to copy in %s; check the name", site)
+		return fmt.Sprintf("has no healthy local instances and none to copy from %s; check the service name", site)
 	default:
-		return "can't be read in " + site
+		return "could not be read from " + site
 	}
 }

@@ -23,7 +23,7 @@ import (
 
 // Sync returns the command 'muster sync'.
 func Sync(p *cli.Program) *cobra.Command {
-	return cli.CommandGroup("sync", "Keep the instances of Docker, Consul, Kubernetes or another site registered",
+	return cli.CommandGroup("sync", "Sync instances from Docker, Consul, Kubernetes or another site",
 		syncDocker(p), syncConsul(p), syncKubernetes(p), syncCluster(p))
 }
 
@@ -41,11 +41,11 @@ func (f *syncFlags) addTo(flags *pflag.FlagSet) {
 	cli.AddSettings(flags, func(settings *pflag.FlagSet) {
 		settings.StringVar(&f.metricsAddr, "metrics-addr", "", "listen address for /metrics (default no metrics)")
 		settings.Var((*cli.DomainNames)(&f.allowedHosts), "allowed-host",
-			"domain `name` that requests for the metrics may have in the header Host; can be repeated")
+			"domain `name` to accept in the Host header of metrics requests; can be repeated")
 		f.log.AddTo(settings, "info")
 	})
-	flags.BoolVar(&f.dryRun, "dry-run", false, "print the difference between the source and the registry, and exit")
-	flags.BoolVar(&f.remove, "remove", false, "deregister the instances of this sync, and exit")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "print the differences between the source and the registry, then exit")
+	flags.BoolVar(&f.remove, "remove", false, "deregister the instances owned by this sync, then exit")
 }
 
 func (f *syncFlags) runsOnce() bool { return f.dryRun || f.remove }
@@ -81,10 +81,10 @@ func (f *syncFlags) syncOnce(ctx context.Context, p *cli.Program, ownerName stri
 			return err
 		}
 	}
-	p.Hintf("the owner is %s", owner.Name)
+	p.Hintf("owner: %s", owner.Name)
 	expectsInstances := f.remove || !registrar.MayBeEmpty(owner.Name)
 	if len(plan) == 0 && expectsInstances {
-		p.Hintf("no instance was found; if you expected some, check the owner and the flags")
+		p.Hintf("no instances found; if this is unexpected, check the owner and the flags")
 	}
 	return printDifference(p, files.Result{Instances: plan}, files.Options{Prune: true, DryRun: f.dryRun})
 }
@@ -98,9 +98,9 @@ type runningSync struct {
 
 // follow keeps the instances of an owner equal to the lists of a source, until the source returns.
 func (s runningSync) follow(ctx context.Context, owner string, source registrar.Source) error {
-	s.log.Info("the sync has started", "owner", owner)
+	s.log.Info("sync started", "owner", owner)
 	err := s.loop.Run(ctx, &registrar.Owner{Name: owner, Client: s.client}, source)
-	s.log.Info("the sync stops; its instances stay in discovery until their leases expire")
+	s.log.Info("sync stopped", "hint", "synced instances remain in discovery until their leases expire")
 	return err
 }
 

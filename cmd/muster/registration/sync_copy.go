@@ -17,18 +17,18 @@ import (
 )
 
 const copyHelp = `
-The copies have a lease of 15 minutes. Stopping the sync deregisters nothing, and neither does a failure of the
-source. Two syncs with the same NAME and flags can run side by side. Another source needs another NAME.`
+Copies have a 15-minute lease. Nothing is deregistered when the sync stops or the source fails. Two syncs with the same
+NAME and flags can run side by side, but each source must have its own NAME.`
 
 func syncConsul(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "consul NAME",
-		Short: "Copy services from Consul, and keep them up to date",
-		Long: `Copy services from Consul, with their health. The sync only reads Consul. NAME is a name of your choice
-for the datacenter at --from. The copies belong to the owner consul:NAME.
+		Short: "Continuously copy services from Consul",
+		Long: `Copy services and their health from Consul. The sync never writes to Consul. NAME is a name that
+you choose for the datacenter at --from. The copies are owned by consul:NAME.
 
-The token for Consul needs service:read and node:read. If an instance is also registered in Muster with the same
-address and port, that registration replaces the copy.
+The Consul token requires service:read and node:read. If an instance is also registered directly in Muster with the
+same address and port, that registration replaces the copy.
 ` + copyHelp,
 		Example: `  muster sync consul dc1 --service '*' --dry-run
   muster sync consul dc1 --service web --service 'pay*' --from https://consul.internal:8501 \
@@ -52,17 +52,17 @@ const localConsul = "http://127.0.0.1:8500"
 func syncKubernetes(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubernetes NAME",
-		Short: "Copy the Pods of labelled Services from Kubernetes, and keep them up to date",
-		Long: `Copy the Pods of each Service that has the label muster.service, in all namespaces. NAME is a name of
-your choice for the Kubernetes cluster. The copies belong to the owner kubernetes:NAME.
+		Short: "Continuously copy the Pods of labeled Kubernetes Services",
+		Long: `Copy the Pods of every Service that has a muster.service label, in all namespaces. NAME is a name
+that you choose for the Kubernetes cluster. The copies are owned by kubernetes:NAME.
 
   muster.service      name of the service in Muster
-  muster.port         name of a port of the Service, or its number in the Pods; needed if there are several
+  muster.port         Service port name or Pod port number; required if the Service has multiple ports
   muster.meta.KEY     metadata, such as muster.meta.version
 
-A Pod is registered when it is first ready, is unhealthy while it is not ready, and is deregistered when it begins to
-terminate. The token for Kubernetes needs list and watch for endpointslices. In a Pod, the sync uses its service
-account. It reads no kubeconfig.
+A Pod is registered when it first becomes ready, marked unhealthy while it is not ready, and deregistered when it starts
+terminating. The Kubernetes token must be able to list and watch endpointslices. When running in a Pod, the sync uses
+the Pod's service account. It does not read kubeconfig files.
 ` + copyHelp,
 		Example: `  muster sync kubernetes prod
   kubectl label service payments muster.service=payments muster.meta.version=2.4
@@ -70,8 +70,8 @@ account. It reads no kubeconfig.
 	}
 	return copyCommand(p, cmd, copySource{
 		kind:            registrar.Kubernetes,
-		servicesHelp:    "default all that have the label",
-		fromHelp:        "required outside of a Pod",
+		servicesHelp:    "default all labeled Services",
+		fromHelp:        "required when not running in a Pod",
 		defaultServices: auth.Patterns{auth.AllServices},
 		defaultFrom:     func() remote.Config { return kubernetes.InPod(p.Getenv) },
 		open: func(client *remote.Client, owner string, services auth.Patterns) remote.Registry {
@@ -117,8 +117,8 @@ func (f *syncFlags) addServiceFlag(settings *pflag.FlagSet, note string) {
 }
 
 func addSourceFileFlags(settings *pflag.FlagSet, tokenFile, caFile *string) {
-	settings.StringVar(tokenFile, "from-token-file", "", "`file` with the token for the source")
-	settings.StringVar(caFile, "from-ca-file", "", "`file` with the CA of the source")
+	settings.StringVar(tokenFile, "from-token-file", "", "`file` containing the token used to read the source")
+	settings.StringVar(caFile, "from-ca-file", "", "`file` containing the CA certificate used to verify the source")
 }
 
 func (f *copyFlags) run(ctx context.Context, p *cli.Program, source copySource, name string) error {

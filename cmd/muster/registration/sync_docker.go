@@ -28,26 +28,27 @@ type dockerFlags struct {
 }
 
 // errAddressChanged ends the sync for one owner, whose name contains the address.
-var errAddressChanged = errors.New("the address of this machine has changed")
+var errAddressChanged = errors.New("local address changed")
 
 func syncDocker(p *cli.Program) *cobra.Command {
 	var f dockerFlags
 	cmd := &cobra.Command{
 		Use:   "docker",
-		Short: "Keep the labelled containers of Docker or podman registered",
-		Long: `Keep the containers with the label muster.service registered. Run one sync on each host. DOCKER_HOST
-names the engine, for example unix:///run/podman/podman.sock.
+		Short: "Keep labeled Docker or Podman containers registered",
+		Long: `Keep containers that have a muster.service label registered. Run one sync on each host. Set
+DOCKER_HOST to select the container engine, for example unix:///run/podman/podman.sock.
 
   muster.service      name of the service
-  muster.port         port inside the container; needed unless the container has exactly one
-  muster.network      register the container's address in this network, instead of the published port
-  muster.tags         tags, separated by commas
+  muster.port         port inside the container; required unless the container exposes exactly one
+  muster.network      register the container's address in this network instead of the published port
+  muster.tags         comma-separated tags
   muster.meta.KEY     metadata, such as muster.meta.version
-  muster.zone, muster.weight, muster.check-http   as the flags of 'muster register'
+  muster.zone, muster.weight, muster.check-http   same as the corresponding 'muster register' flags
 
-A container is registered when it is first healthy. Its health is that of its HEALTHCHECK; without one, it is healthy
-while it runs. The instances have a lease of 30 seconds. Stopping the sync deregisters nothing, so you can restart it.
-If the engine fails for two minutes, the sync exits with an error. Run it under a supervisor that starts it again.`,
+A container is registered when it first becomes healthy. Health is taken from its HEALTHCHECK; a container without one
+is healthy as long as it is running. Instances have a 30-second lease, and stopping the sync does not deregister them,
+so it is safe to restart. If the engine keeps failing for two minutes, the sync exits with an error, so run it under a
+supervisor that restarts it.`,
 		Example: `  muster sync docker
   docker run -p 8080 -l muster.service=payments -l muster.meta.version=2.4 payments
   muster sync docker --dry-run`,
@@ -79,9 +80,10 @@ If the engine fails for two minutes, the sync exits with an error. Run it under 
 
 func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.StringVar(&f.address, "address", "",
-		"address at which callers reach this host (default the one from which this machine reaches the nodes)")
+		"address that callers use to reach this host (default the local address used to reach the nodes)")
 	settings.StringVar(&f.hostName, "host-name", "",
-		"name in the owner of the instances; two engines on one host need different ones (default the engine's)")
+		"host name used in the instances' owner; must differ between engines on the same host "+
+			"(default the engine's host name)")
 }
 
 // identify sets the name and the address of an engine, unless flags have set them.
@@ -119,9 +121,10 @@ func (f *dockerFlags) syncAtEachAddress(ctx context.Context, p *cli.Program, eng
 		}
 		p.Connection.Close() // Connections from the old address get no responses.
 		log := f.log.NewLogger(p.Stderr)
-		log.Warn("the address of this machine has changed", "from", engine.Address, "to", f.localAddress)
+		log.Warn("local address changed", "from", engine.Address, "to", f.localAddress)
 		if err := deregisterAll(ctx, p, engine.Owner()); err != nil {
-			log.Warn("the instances at the old address stay until their leases expire", "error", err)
+			log.Warn("failed to deregister instances at the old address", "error", err,
+				"hint", "the instances remain registered until their leases expire")
 		}
 	}
 }
@@ -135,7 +138,7 @@ func (f *dockerFlags) followDocker(ctx context.Context, p *cli.Program, engine *
 		}
 		if ctx.Err() == nil && err.Error() != logged {
 			logged = err.Error()
-			s.log.Error("can't start yet; trying again", "error", err)
+			s.log.Error("failed to start sync, retrying", "error", err)
 		}
 		if !concurrent.Sleep(ctx, time.Second) {
 			return nil
@@ -143,9 +146,9 @@ func (f *dockerFlags) followDocker(ctx context.Context, p *cli.Program, engine *
 	}
 	usesDefaults := f.address == "" && f.hostName == ""
 	if name, _ := os.Hostname(); usesDefaults && name != engine.Name {
-		s.log.Warn("the engine has another host name than this process; "+
-			"in a container or on another machine, set --address to the engine's host",
-			"engine", engine.Name, "address", engine.Address)
+		s.log.Warn("container engine host name differs from the local host name",
+			"engine", engine.Name, "address", engine.Address,
+			"hint", "if the sync runs in a container or on another machine, set --address to the engine host's address")
 	}
 
 	sdk, err := p.Connection.SDKClient(client.Config{})

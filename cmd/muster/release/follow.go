@@ -32,12 +32,12 @@ func awaitRollout(ctx context.Context, p *cli.Program, service, version string) 
 		if !isAbsent && !errors.Is(err, registry.ErrRolloutNotFound) {
 			return r, err
 		}
-		missing := fmt.Sprintf("healthy instance of %s with the metadata version=%s", service, version)
+		missing := fmt.Sprintf("healthy instance of %s with metadata version=%s", service, version)
 		if polls == 0 {
 			fmt.Fprintln(p.Stderr, "waiting for a", missing)
 		}
 		if time.Now().After(deadline) {
-			const format = "no %s appeared within %s; see 'muster why %s', or raise --timeout if it starts slowly"
+			const format = "no %s appeared within %s; see 'muster why %s', or increase --timeout if it is slow to start"
 			return r, fmt.Errorf(format, missing, registry.Duration(p.Connection.Timeout), service)
 		}
 		concurrent.Sleep(ctx, pollInterval) // After Ctrl-C, the next request fails.
@@ -61,7 +61,7 @@ func Follow(ctx context.Context, client *apiclient.Client, r api.Rollout, show f
 		case wasForgotten, apiclient.IsCredentialError(err), ctx.Err() != nil:
 			return r, err
 		default:
-			r.Warning = "the cluster does not respond or has no leader"
+			r.Warning = "the cluster is unreachable or has no leader"
 		}
 	}
 	return r, nil

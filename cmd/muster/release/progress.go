@@ -90,14 +90,14 @@ func showEnabled(policy *registry.Policy) string {
 			accepted = append(accepted, r.Version)
 		}
 	}
-	const format = "automatic rollouts are enabled for %s, with a duration of %s\n"
+	const format = "automatic rollouts are enabled for %s with a duration of %s\n"
 	return fmt.Sprintf(format, policy.Service, policy.AutoRollout) +
 		paragraph("accepted versions: "+cmp.Or(strings.Join(accepted, ", "), "none"))
 }
 
 // showStep describes a running rollout.
 func showStep(r api.Rollout) string {
-	return fmt.Sprintf("%s %s: step %d of 2 in a rollout of %s, with %g%% of the calls",
+	return fmt.Sprintf("%s %s: step %d of 2 in a %s rollout, receiving %g%% of traffic",
 		r.Service, r.Version, r.Progress.Step, r.Progress.Duration, r.Share)
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/registry"
@@ -16,16 +17,16 @@ import (
 
 // Rollout returns the command 'muster rollout'.
 func Rollout(p *cli.Program) *cobra.Command {
-	return cli.CommandGroup("rollout", "Compare each new version with the old ones, and roll it back if it is worse",
+	return cli.CommandGroup("rollout", "Manage automatic canary rollouts and rollbacks",
 		rolloutEnable(p), rolloutDisable(p), rolloutStatus(p),
-		rolloutAction(p, api.RolloutAbort, "Reject a version, also after its promotion",
-			`Reject a version, so that it gets calls only if no other version is healthy. The command is refused if
-no other accepted version could take its calls. It stops no instance.`),
-		rolloutAction(p, api.RolloutPromote, "Accept a version at once, also after a rollback",
-			`Accept the canary or a rejected version without waiting for a comparison. Its instances then get their
-full share of the calls.`),
-		rolloutAction(p, api.RolloutRetry, "Give a rejected version another rollout",
-			"Forget that a version was rejected. Its rollout starts again as soon as it has a healthy instance."))
+		rolloutAction(p, api.RolloutAbort, "Reject a version, even if it was already promoted",
+			`Reject a version, so that it receives traffic only if no other version is healthy. The command fails if
+no other accepted version can take over the traffic. It does not stop any instances.`),
+		rolloutAction(p, api.RolloutPromote, "Accept a version immediately, even if it was rolled back",
+			`Accept the canary or a rejected version without waiting for a comparison. Its instances then receive
+their full share of traffic.`),
+		rolloutAction(p, api.RolloutRetry, "Retry the rollout of a rejected version",
+			"Clear the rejection of a version. A new rollout starts as soon as it has a healthy instance."))
 }
 
 func rolloutEnable(p *cli.Program) *cobra.Command {
@@ -33,32 +34,35 @@ func rolloutEnable(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "enable SERVICE",
 		Short: "Start a rollout whenever a new version of a service becomes healthy",
-		Long: `Enable automatic rollouts, or change their duration. The versions that are running now are accepted,
-and form the baseline. The version of an instance is its metadata 'version'.
+		Long: `Enable automatic rollouts, or change their duration. The versions that are currently running are accepted
+and form the baseline. An instance's version is taken from its 'version' metadata key.
 
-From then on, the first healthy instance of a new version starts a rollout. The version gets at most 5% of the calls
-for the first quarter of the duration, and then its fair share. It is rolled back if it fails more than the baseline,
-takes twice as long, or crashes. Muster does not start or stop instances. But 'muster run' and the SDK hold an instance
-of the new version: it is not ready until its verdict, so a deploy tool stops at a bad version.
+Once rollouts are enabled, the first healthy instance of a new version starts one. This canary receives at most 5% of
+traffic for the first quarter of the duration, and its normal share after that. It is rolled back if it has a higher
+failure rate than the baseline, is twice as slow, or crashes.
 
-The command sets auto_rollout in the policy. It is refused while the service has a manual split.`,
+Muster does not start or stop instances. However, 'muster run' and the SDK do not report a canary instance as ready
+until its version is accepted, so a deployment tool that waits for readiness stops at a bad version.
+
+The command sets auto_rollout in the service's policy. It fails if the service has a manual split.`,
 		Example:           "  muster rollout enable payments",
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if duration <= 0 {
-				return cli.Usagef("--duration must be positive; 'muster rollout disable' turns rollouts off")
+				return cli.Usagef("--duration must be positive; to turn rollouts off, run 'muster rollout disable'")
 			}
 			return p.WithService(cmd.Context(), args[0], func(s cli.Service) error {
 				if current := s.Policy.RolloutDuration(); current > 0 && !cmd.Flags().Changed("duration") {
 					duration = current
 				}
 				hintBeforeEnabling(p, s)
-				return setAutoRollout(cmd.Context(), p, s.Policy, duration, showEnabled)
+				err := setAutoRollout(cmd.Context(), p, s.Policy, duration, showEnabled)
+				return cli.HintIf(err, fault.ErrConflict, "run 'muster split "+s.Policy.Service+" --clear'")
 			})
 		},
 	}
-	cmd.Flags().DurationVar(&duration, "duration", registry.DefaultRolloutDuration, "how long each rollout lasts")
+	cmd.Flags().DurationVar(&duration, "duration", registry.DefaultRolloutDuration, "duration of each rollout")
 	return cmd
 }
 
@@ -66,11 +70,12 @@ func hintBeforeEnabling(p *cli.Program, s cli.Service) {
 	_, hasUnversioned := s.Healthy[""]
 	switch {
 	case len(s.Healthy) == 0:
-		p.Hintf("warning: %s has no instances, so its first version gets no comparison", s.Policy.Service)
+		p.Hintf("warning: %s has no instances, so its first version will be accepted without a comparison",
+			s.Policy.Service)
 	case hasUnversioned:
-		p.Hintf("warning: instances without a version start no rollout; use --meta version=VERSION")
+		p.Hintf("warning: instances without a version do not trigger rollouts; set one with --meta version=VERSION")
 	case len(s.Healthy) > 1 && s.Policy.RolloutDuration() == 0 && len(s.Policy.Split) == 0:
-		p.Hintf("warning: %d versions are running, and all of them are accepted without a comparison; "+
+		p.Hintf("warning: %d versions are running, and all of them will be accepted without a comparison; "+
 			"reject a bad one with 'muster rollout abort %s VERSION'", len(s.Healthy), s.Policy.Service)
 	}
 }
@@ -78,9 +83,9 @@ func hintBeforeEnabling(p *cli.Program, s cli.Service) {
 func rolloutDisable(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "disable SERVICE",
-		Short: "Turn automatic rollouts off",
-		Long: `Disable automatic rollouts. That ends a running rollout, releases all held instances and forgets all
-verdicts, so every healthy instance gets calls again, even one of a rejected version.`,
+		Short: "Disable automatic rollouts",
+		Long: `Disable automatic rollouts. This ends any rollout in progress, releases all held instances and discards
+all verdicts. Every healthy instance then receives traffic again, including instances of rejected versions.`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -93,7 +98,7 @@ verdicts, so every healthy instance gets calls again, even one of a rejected ver
 				}
 				for _, r := range s.Policy.Rollouts {
 					if !r.State.Accepted() && s.Healthy[r.Version] > 0 {
-						p.Hintf("warning: version %q was not accepted, and now gets its full share", r.Version)
+						p.Hintf("warning: version %q was not accepted but will now receive full traffic", r.Version)
 					}
 				}
 				return setAutoRollout(cmd.Context(), p, s.Policy, 0, func(*registry.Policy) string { return text })
@@ -126,7 +131,7 @@ func rolloutAction(p *cli.Program, action api.RolloutAction, short, long string)
 				drained := cli.ShowDrain(response.Body.DrainResult)
 				switch r := response.Body.Rollout; {
 				case r == nil:
-					const format = "%s %s is new again; its rollout starts when it has a healthy instance"
+					const format = "%s %s is no longer rejected; its rollout will start once it has a healthy instance"
 					return paragraph(fmt.Sprintf(format, service, version)) + drained
 				case r.Progress != nil:
 					return paragraph(showStep(*r)) + showWarning(*r) + drained
@@ -141,16 +146,16 @@ func rolloutAction(p *cli.Program, action api.RolloutAction, short, long string)
 func rolloutStatus(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "status SERVICE [VERSION]",
-		Short: "Wait for the verdict on a version",
-		Long: `Show the progress of a version's rollout until its verdict. Without a version, follow the latest
-rollout. The command changes nothing, however it ends.
+		Short: "Watch a rollout until the version is accepted or rejected",
+		Long: `Show the progress of a version's rollout until the version is accepted or rejected. If no version is
+given, follow the latest rollout. The command is read-only, so interrupting it does not affect the rollout.
 
-The exit status is 0 if the version is accepted, and 1 if it is rejected. It is 8 if the version has had no healthy
-instance within --timeout, even if it was accepted earlier, or if the command is interrupted. It is 3 if automatic
-rollouts are disabled. Once the rollout is running, --timeout no longer applies, and the command also waits through an
-outage of the cluster.
+The exit status is 0 if the version is accepted, 1 if it is rejected, and 3 if automatic rollouts are disabled. It is 8
+if the command is interrupted, or if no healthy instance of the version appears within --timeout, even if the version
+was accepted earlier. Once the rollout is running, --timeout no longer applies, and the command keeps waiting even
+during a cluster outage.
 
-With -o json and no version, the command prints the latest rollout at once, and the exit status is 0 in every state.`,
+With -o json and no version, the command prints the latest rollout immediately and exits with 0, whatever its state.`,
 		Example: `  muster rollout status payments 2.4 --timeout 5m
   muster rollout status payments -o json`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -167,7 +172,7 @@ With -o json and no version, the command prints the latest rollout at once, and 
 			case err == nil, isRejected:
 				return err
 			case cmd.Context().Err() != nil:
-				err = errors.New("interrupted before the verdict; nothing was changed, so a running rollout goes on")
+				err = errors.New("interrupted before the verdict; nothing was changed, so any rollout will continue")
 			case cli.ExitStatus(err) != cli.ExitFailed:
 				return err
 			}
@@ -211,7 +216,8 @@ func awaitVerdict(ctx context.Context, p *cli.Program, r api.Rollout) error {
 		return err
 	}
 	if !r.State.Accepted() {
-		return errors.Join(p.Print(r, ""), rejectedError(Verdict(r)))
+		hint := fmt.Sprintf("to try this version again, run 'muster rollout retry %s %s'", r.Service, r.Version)
+		return errors.Join(p.Print(r, ""), rejectedError(Verdict(r)+paragraph(hint)))
 	}
 	// Callers avoid a single broken instance, so such an instance does not fail the rollout.
 	// RecentCalls adds a hint about it.

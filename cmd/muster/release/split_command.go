@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/escape"
@@ -24,16 +25,17 @@ func Split(p *cli.Program) *cobra.Command {
 	var remove bool
 	cmd := &cobra.Command{
 		Use:   "split SERVICE [VERSION=PERCENT... | --clear]",
-		Short: "Show or set the share of the calls that each version gets",
-		Long: `Give versions of a service their shares of the calls, in steps of 0.01 percent. The version of an
-instance is its metadata 'version'. All versions without a share of their own share the rest. Other shares and the
-other fields of the policy stay as they are. The command waits up to 5 seconds until the callers have confirmed the
-change.
+		Short: "Show or set the traffic split between versions of a service",
+		Long: `Set the share of traffic that each version of a service receives, in steps of 0.01 percent. An instance's
+version is taken from its 'version' metadata key. Versions that are not listed in the split share the remaining
+traffic. Existing shares of other versions, and all other policy fields, are left unchanged. The command waits up to
+5 seconds for callers to acknowledge the change.
 
-A version without healthy instances passes its share on. A version with 0 gets no calls, unless no other one is healthy.
-A split that leaves every running version at 0 is refused. So is any split of a service with automatic rollouts.
+If a version has no healthy instances, its share goes to the other versions. A version set to 0 receives no traffic
+unless no other version is healthy. The command fails if the split would leave every running version at 0, or if the
+service has automatic rollouts enabled.
 
-Without shares, the command shows them, with the calls of the last minute.`,
+If no shares are given, the command shows the current split along with call statistics for the last minute.`,
 		Example: `  muster split payments 2.4=0     # before 2.4 starts
   muster split payments 2.4=10
   muster split payments
@@ -58,7 +60,7 @@ Without shares, the command shows them, with the calls of the last minute.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&remove, "clear", false, "remove the shares, except those in the arguments")
+	cmd.Flags().BoolVar(&remove, "clear", false, "remove all shares except those given as arguments")
 	return cmd
 }
 
@@ -69,11 +71,11 @@ func parseShares(args []string) (registry.Split, error) {
 		share, ok := parsePercent(arg[equals+1:])
 		if equals < 0 || !ok {
 			return nil, cli.Usagef("invalid argument %q: "+
-				"use VERSION=PERCENT, such as 2.4=10, with 0 to 100 in steps of 0.01", arg)
+				"must be VERSION=PERCENT, such as 2.4=10, with a percentage from 0 to 100 in steps of 0.01", arg)
 		}
 		version := arg[:equals]
 		if _, twice := shares[version]; twice {
-			return nil, cli.Usagef("version %q has two shares", version)
+			return nil, cli.Usagef("version %q is specified more than once", version)
 		}
 		shares[version] = share
 	}
@@ -96,14 +98,14 @@ func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares regist
 	maps.Copy(next.Split, s.Policy.Split)
 	maps.Copy(next.Split, shares)
 	if err := new(next.Normalize()).Validate(); err != nil {
-		return fmt.Errorf("%w; the shares would be %s; add --clear to remove the earlier ones",
+		return fmt.Errorf("%w; the resulting split would be %s; add --clear to remove the existing shares",
 			err, escape.Line(next.Split.String()))
 	}
 	call := apiclient.SetPolicy(next, cli.PolicyDrain)
-	return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
+	err := cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 		for _, version := range slices.Sorted(maps.Keys(shares)) {
 			if _, registered := s.Healthy[version]; !registered && shares[version] == 0 {
-				p.Hintf("no instance has the version %q yet; the registered versions are %q",
+				p.Hintf("no instance has version %q yet; the registered versions are %q",
 					version, slices.Sorted(maps.Keys(s.Healthy)))
 			}
 		}
@@ -111,6 +113,10 @@ func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares regist
 		return fmt.Sprintf("the split of %s is %s (index %d)\n%s",
 			next.Service, cmp.Or(r.Body.Split.String(), "removed"), r.Index, cli.ShowDrain(r.Body.DrainResult))
 	})
+	if len(s.Policy.Split) > 0 {
+		return cli.HintIf(err, fault.ErrConflict, "add --clear to replace the existing shares")
+	}
+	return err
 }
 
 // showSplit lists the versions that have a share or instances.
@@ -143,7 +149,7 @@ func showSplit(ctx context.Context, p *cli.Program, s cli.Service) error {
 		rows = append(rows, row)
 	}
 	if s.Policy.RolloutDuration() > 0 {
-		p.Hintf("automatic rollouts set the shares; see 'muster rollout status %s'", s.Policy.Service)
+		p.Hintf("the split is managed by automatic rollouts; see 'muster rollout status %s'", s.Policy.Service)
 	}
 	p.HintIneffectiveShares(s, split)
 	return p.Print(s.Policy, cli.NarrowTable(header, rows, "VERSION"))

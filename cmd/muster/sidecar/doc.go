@@ -1,5 +1,5 @@
-// Package sidecar has the command proxy. It also has the flags and the start of a proxy and of an
-// identity, which muster run uses too.
+// Package sidecar implements 'muster proxy'. It also provides the proxy and identity flags and the
+// startup code that this command shares with 'muster run'.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the command-line tool and is not a stable API.
 package sidecar

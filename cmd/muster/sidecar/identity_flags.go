@@ -33,17 +33,17 @@ type IdentityFlags struct {
 // AddTo adds --identity-dir and --identity-socket.
 func (f *IdentityFlags) AddTo(flags *pflag.FlagSet) {
 	flags.StringVar(&f.Dir, "identity-dir", "",
-		"directory in which tls.crt, tls.key and ca.crt are kept current, for other processes and for restarts "+
-			"(default in systemd's $CACHE_DIRECTORY)")
+		"directory in which to keep tls.crt, tls.key and ca.crt up to date, for other processes and restarts "+
+			"(default under systemd's $CACHE_DIRECTORY)")
 	flags.StringVar(&f.socket, "identity-socket", "",
-		"`path` of a Unix socket that serves the certificate with SPIFFE's Workload API")
+		"`path` of a Unix socket on which to serve the certificate over the SPIFFE Workload API")
 }
 
 // Validate checks the flags, and the listeners of the proxy. Without a proxy, c is the zero value.
 func (f *IdentityFlags) Validate(c proxy.Config) (err error) {
 	needsIdentity := f.Dir != "" || f.socket != ""
 	if f.Name == "" && needsIdentity {
-		return cli.Usagef("--identity-dir and --identity-socket need --identity")
+		return cli.Usagef("--identity-dir and --identity-socket require --identity")
 	}
 	if f.Name == "" {
 		return nil
@@ -57,7 +57,7 @@ func (f *IdentityFlags) Validate(c proxy.Config) (err error) {
 	for _, l := range private.Listeners() {
 		if !server.IsLoopback(l.Addr().String()) {
 			return cli.Usagef("with --identity, the proxy must listen only on loopback: "+
-				"everybody who reaches %s could call as %s", l.Addr(), f.Name)
+				"anyone who can reach %s could impersonate %s", l.Addr(), f.Name)
 		}
 	}
 	if f.socket != "" {
@@ -84,7 +84,7 @@ func (f *IdentityFlags) Start(ctx context.Context, sdk *client.Client) (stop fun
 		return func() {}, err
 	}
 	if stop, err = workloadapi.Start(ctx, id, f.socket); err != nil {
-		return nil, fmt.Errorf("--identity-socket: %w; choose a short path that is free, in a directory that exists",
+		return nil, fmt.Errorf("--identity-socket: %w; choose a short, unused path in an existing directory",
 			err)
 	}
 	return stop, nil
@@ -99,7 +99,7 @@ func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 		cancel()
 		switch {
 		case isRefusal(err):
-			return err
+			return cli.HintIf(err, fault.ErrConflict, "to try identities locally, run 'muster dev --secure'")
 		case f.Dir == "":
 			return nil
 		case err == nil:

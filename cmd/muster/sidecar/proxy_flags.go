@@ -40,22 +40,22 @@ func (f *ProxyFlags) AddTo(flags *pflag.FlagSet, prefix, listen string) {
 	f.Prefix = prefix
 	f.flags = flags
 	flags.StringVar(&f.listen, prefix+"listen", listen,
-		"listen address of the proxy; unless it is on loopback, only services can be called")
+		"proxy listen address; on a non-loopback address, the proxy forwards only to registered services")
 	flags.StringSliceVar(&f.TCP, prefix+"tcp", nil,
-		"listen on a port, and pass each TCP connection to an instance: `[HOST:]PORT=SERVICE`; can be repeated")
+		"forward TCP connections on a local port to a service, given as `[HOST:]PORT=SERVICE`; can be repeated")
 	flags.StringVar(&f.metricsAddr, prefix+"metrics-addr", "",
-		"further listen address that serves only /metrics of the proxy")
+		"additional listen address that serves only the proxy's /metrics endpoint")
 	flags.Var((*cli.DomainNames)(&f.AllowedHosts), "allowed-host", // without the prefix, because errors name this flag
-		"domain `name` that requests for the metrics of the proxy may have in the header Host; can be repeated")
+		"domain `name` to accept in the Host header of requests for the proxy's metrics; can be repeated")
 	f.strategy = cli.Choice{Value: lb.Strategies()[0], Allowed: lb.Strategies()}
 	flags.Var(&f.strategy, prefix+"strategy",
-		"`name` of the strategy that balances requests: "+cli.JoinOr(lb.Strategies()))
+		"`name` of the load balancing strategy: "+cli.JoinOr(lb.Strategies()))
 	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0,
-		"longest wait for the response headers of an instance; with 0, only the policy of a service sets a limit")
+		"maximum time to wait for an instance's response headers; if 0, only the service's policy sets a limit")
 	cli.AllowZero(flags, prefix+"try-timeout")
 	flags.StringVar(&f.CacheFile, prefix+"cache-file", "",
-		"file for known instances and policies, for a start while the registry is down "+
-			"(default in systemd's $CACHE_DIRECTORY)")
+		"file that caches instances and policies so that the proxy can start while the registry is down "+
+			"(default under systemd's $CACHE_DIRECTORY)")
 }
 
 // Open returns the configuration of the flags, with open ports.

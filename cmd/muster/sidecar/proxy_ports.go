@@ -71,12 +71,12 @@ func (m mappingFlag) parse(values []string) ([]port, error) {
 		wantsFreePort := m.allowsZero && strings.HasSuffix(address, ":0")
 		hasPort := number != 0 || wantsFreePort
 		if !hasPort || !registry.ValidName(target) {
-			const advice = "use PORT=SERVICE or HOST:PORT=SERVICE, such as 8081=shop or 5432=postgres"
-			return nil, cli.Usagef("%s %q: %s", m.name, value, advice)
+			const advice = "must be PORT=SERVICE or HOST:PORT=SERVICE, such as 8081=shop or 5432=postgres"
+			return nil, cli.Usagef("invalid %s %q: %s", m.name, value, advice)
 		}
 		target = registry.FoldName(target)
 		if err := m.validate(target); err != nil {
-			return nil, cli.Usagef("%s %q: %w", m.name, value, err)
+			return nil, cli.Usagef("invalid %s %q: %w", m.name, value, err)
 		}
 		mappings = append(mappings, port{flag: m.name, address: address, target: target, wantsFreePort: wantsFreePort})
 	}
@@ -86,7 +86,7 @@ func (m mappingFlag) parse(values []string) ([]port, error) {
 // validateHostTarget accepts what names a service in the host of a URL.
 func validateHostTarget(target string) error {
 	if _, isService := hostname.Service(target); !isService || strings.Contains(target, ":") {
-		return errors.New("name a service, without a dot or a colon; for a tag, write TAG.NAME.service.muster")
+		return errors.New("service name must not contain dots or colons; for a tag, use TAG.NAME.service.muster")
 	}
 	return nil
 }
@@ -104,7 +104,7 @@ func checkDistinct(all []port) error {
 	for n, p := range all {
 		for _, earlier := range all[:n] {
 			if overlap(earlier.address, p.address) {
-				return cli.Usagef("a port is given twice, as %s %s and %s %s: choose another one",
+				return cli.Usagef("%s %s and %s %s use the same port; choose a different port for one of them",
 					earlier.flag, earlier.address, p.flag, p.address)
 			}
 		}

@@ -60,8 +60,8 @@ export async function write(method, path, body) {
     await send(path, {method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(WRITE_TIMEOUT)});
     return '';
   } catch (error) {
-    if (error instanceof Problem && !error.noResponse) return `That failed: ${error.message}.`;
-    return 'The node did not respond, so the change may or may not have happened. Check it on another node.';
+    if (error instanceof Problem && !error.noResponse) return `Request failed: ${error.message}.`;
+    return 'The node did not respond, so the change may or may not have been applied. Check on another node.';
   }
 }
 
@@ -71,7 +71,7 @@ export async function write(method, path, body) {
  */
 export async function* watch(query, signal) {
   const end = new AbortController();
-  const giveUp = () => end.abort(new Error('the watch receives no events; check the network, and that no proxy buffers responses'));
+  const giveUp = () => end.abort(new Error('the watch timed out; check the network, and make sure no proxy is buffering responses'));
   let timer = setTimeout(giveUp, WATCH_TIMEOUT);
   try {
     const headers = {Accept: 'application/x-ndjson'};

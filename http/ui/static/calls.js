@@ -37,13 +37,13 @@ export function callGraph(view, name, next) {
     h('div', {class: 'tools'},
       serviceChooser(view, data.calls),
       name && link('All services', href('calls')),
-      h('span', {class: 'count'}, `Calls of the last ${callsWindow()}, counted after retries.`, missingReports(data), ' ', readLimit())),
-    !focused && !layout && h('p', {class: 'lead count'}, 'Drawing the map …'),
+      h('span', {class: 'count'}, `Calls in the last ${callsWindow()}, counted after retries.`, missingReports(data), ' ', readLimit())),
+    !focused && !layout && h('p', {class: 'lead count'}, 'Drawing the map…'),
     focused && columns(all, focused, next),
     layout && serviceMap(data.calls, layout),
     (focused || layout) && h('div', {key: 'rankings', class: 'pair'},
-      ranking('Highest failure rates of all services', all.filter(isFailing), 'Few or no calls fail.'),
-      ranking('Slowest calls of all services', slowestFirst(data.calls), 'No latency was reported.')));
+      ranking('Highest failure rates across all services', all.filter(isFailing), 'No significant failures.'),
+      ranking('Slowest calls across all services', slowestFirst(data.calls), 'No latency was reported.')));
 }
 
 function columns(all, name, next) {
@@ -95,19 +95,19 @@ function mapHeadline(calls) {
   const onlySomeCallers = failing.every(name => callsTo(name) && !isFailing(callsTo(name)));
   const problems = sentences(
     down.length && `${few(down)} ${isOrAre(down)} down.`,
-    failing.length && `Calls ${onlySomeCallers ? 'of some callers ' : ''}to ${few(failing)} are failing.`,
+    failing.length && `Calls ${onlySomeCallers ? 'from some callers ' : ''}to ${few(failing)} are failing.`,
     instance.length && `${few(instance)} ${instance.length > 1 ? 'have failing instances' : 'has a failing instance'}.`);
   if (problems) return problems;
-  if (!hasAllCalls()) return 'Some reports of calls are missing.';
-  return calls.every(call => !call.failed) ? 'All reported calls succeed.' : 'Almost all reported calls succeed.';
+  if (!hasAllCalls()) return 'Some call reports are missing.';
+  return calls.every(call => !call.failed) ? 'All reported calls are succeeding.' : 'Almost all reported calls are succeeding.';
 }
 
 function serviceHeadline(name, calls) {
   const totals = callsTo(name);
-  let incoming = `Calls to ${name} succeed.`;
+  let incoming = `Calls to ${name} are succeeding.`;
   if (isDown(name)) incoming = `${name} is down.`;
   else if (!totals) incoming = `No calls to ${name} were reported.`;
-  else if (totals.failed >= 0.001) incoming = `${percent(totals.failed)} of the calls to ${name} fail.`;
+  else if (totals.failed >= 0.001) incoming = `${percent(totals.failed)} of calls to ${name} are failing.`;
 
   const instances = ids(summaryOf(name).failing);
   const outgoing = calls.filter(call => call.from === name);
@@ -137,7 +137,7 @@ function serviceChooser(view, calls) {
     location.hash = href('calls', name);
   }
   return [
-    searchField(view, 'Show the calls of', 'Find a service', {list: 'names', onchange}),
+    searchField(view, 'Show calls for a service', 'Find a service', {list: 'names', onchange}),
     h('datalist', {id: 'names'}, namesIn(calls).map(name => h('option', {}, name))),
   ];
 }
@@ -201,8 +201,8 @@ function ranking(title, calls, empty) {
 }
 
 const noCalls = data => message(`No calls were reported in the last ${callsWindow()}.`,
-  readLimit() && h('p', {}, readLimit(), ' A call is shown if you may read both of its services.'),
-  h('p', {}, 'A node that stops loses the reports that it has received. Clients report again within a minute.',
+  readLimit() && h('p', {}, readLimit(), ' A call is shown only if you have read access to both the caller and the called service.'),
+  h('p', {}, 'Call reports are lost when the node that received them stops. Clients report again within a minute.',
     missingReports(data)),
   h('p', {}, 'Applications report their calls automatically if they use the proxy or the Go SDK:'),
   command('hc := &http.Client{Transport: mesh.NewTransport(c)}'),

@@ -26,7 +26,7 @@ export function nodeCondition(node) {
 export function cluster(view) {
   const {data: c, error} = pollCluster();
   if (!c) return unavailable('the cluster', error);
-  if (!c.id) return message(`${nodeName()} belongs to no cluster yet.`, h('p', {}, sentence(c.writes.reason)));
+  if (!c.id) return message(`${nodeName()} has not joined a cluster yet.`, h('p', {}, sentence(c.writes.reason)));
   const events = maySeeEvents() ? poll('cluster/events', 2 * SECOND).data?.events : undefined;
   const questions = c.leader ? questionsWithLeader(c, events) : questionsWithoutLeader(c, events);
   return h('div', {class: 'page split'},
@@ -42,47 +42,47 @@ export function cluster(view) {
 
 function survival(c) {
   const voters = votersOf(c);
-  const has = n => `No. It needs ${quorumOf(c)} of ${count(voters.length, 'node')} and has ${n}.`;
-  if (nodeIsDown()) return 'Unknown. Ask another node.';
+  const has = n => `No. It has ${n} of ${count(voters.length, 'node')} available and needs ${quorumOf(c)} for quorum.`;
+  if (nodeIsDown()) return 'Unknown. Try another node.';
   if (!c.leader) {
     const running = voters.filter(responds).length;
     return running < quorumOf(c) ? has(running) : 'Unknown. It has no leader.';
   }
-  if (c.failure_tolerance === 1) return 'Yes, one node may fail.';
-  if (c.failure_tolerance > 1) return `Yes, ${c.failure_tolerance} nodes may fail.`;
-  if (voters.length < 3) return `No. It has ${count(voters.length, 'voter')} and needs 3 for that.`;
+  if (c.failure_tolerance === 1) return 'Yes, it can lose one node.';
+  if (c.failure_tolerance > 1) return `Yes, it can lose ${c.failure_tolerance} nodes.`;
+  if (voters.length < 3) return `No. That requires 3 voters, and it has ${voters.length}.`;
   return has(voters.filter(isHealthyVoter).length);
 }
 
 function questionsWithoutLeader(c, events) {
   const last = events?.find(event => event.type === 'leader_elected');
-  const known = state.confirmedAt ? `at ${exactClock(state.confirmedAt)}` : 'then';
+  const known = state.confirmedAt ? `the state as of ${exactClock(state.confirmedAt)}` : 'the last known state';
   return [
     ['When was the leader lost?', c.leader_since &&
       [exactClock(c.leader_since), '.', last && ` The last leader was ${last.node}, in term ${last.term}.`]],
-    ['What works?', state.watching ? `Discovery, from what was known ${known}. Nothing can be written.` :
-      `Nothing on ${nodeName()}, until it has caught up with a leader.`],
+    ['What still works?', state.watching ? `Discovery, using ${known}. Writes are unavailable.` :
+      `Nothing on ${nodeName()} until it catches up with a leader.`],
     ['What should I do?', adviceWithoutLeader(c)],
   ];
 }
 
 const questionsWithLeader = (c, events) => [
   ['What is wrong?', c.nodes.map(nodeProblem).filter(Boolean).join(' ')],
-  ['Do writes work?', c.writes.reason && `${c.writes.available ? 'Yes' : 'No'}. ${sentence(c.writes.reason)}`],
+  ['Are writes available?', c.writes.reason && `${c.writes.available ? 'Yes' : 'No'}. ${sentence(c.writes.reason)}`],
   ['Can it survive a zone failure?', c.failure_tolerance > 0 && zoneAnswer(c)],
   ['Do all nodes have the same data?', c.nodes.length > 1 && stateAnswer(c)],
   ['Is the leader stable?', events ? stabilityAnswer(c, events) : maySeeEvents() && '…'],
   ['Is there enough disk space?', diskAnswer(c.nodes.filter(node => node.disk_size))],
-  ['Do all nodes run one version?', versionAnswer(c.nodes.filter(node => node.version))],
+  ['Do the node versions match?', versionAnswer(c.nodes.filter(node => node.version))],
 ];
 
 function nodeProblem({id, health, health_since: since, problem}) {
-  const condition = `${id} is ${health}${since ? ' since ' + exactClock(since) : ''}.`;
+  const condition = since ? `${id} has been ${health} since ${exactClock(since)}.` : `${id} is ${health}.`;
   return {
     stopped: `${condition} Start it again.`,
     unreachable: `${condition} Start it, or check its network.`,
     unhealthy: `${id} is unhealthy: ${problem}.`,
-    catching_up: `${id} is catching up. Stop no other node until it is done.`,
+    catching_up: `${id} is catching up. Do not stop another node until it has finished.`,
   }[health];
 }
 
@@ -91,13 +91,13 @@ function zoneAnswer(c) {
   if (voters.some(node => !node.zone)) return 'Unknown. Start each node with --zone to find out.';
   const zones = Map.groupBy(voters, node => node.zone);
   const critical = [...zones].find(([, nodes]) => nodes.length > c.failure_tolerance);
-  if (critical) return ['No. ', names(critical[1]), ` are in ${critical[0]}, and the other nodes are not a majority.`];
-  return zones.size === voters.length ? 'Yes. Each node is in a different zone.' : 'Yes. A majority always remains.';
+  if (critical) return ['No. ', names(critical[1]), ` are in ${critical[0]}, and the remaining nodes cannot form a quorum.`];
+  return zones.size === voters.length ? 'Yes. Each node is in a different zone.' : 'Yes. Quorum survives the loss of any one zone.';
 }
 
 function stateAnswer(c) {
   const check = c.state_check;
-  if (!check) return 'Not compared yet. The nodes compare their states every 10 s.';
+  if (!check) return 'Not compared yet. The nodes compare their state every 10 s.';
   const when = `compared ${duration(now() - Date.parse(check.time))} ago at entry ${number(check.index)}.`;
   const missing = votersOf(c).filter(node => !check.nodes.includes(node.id));
   return missing.length ? ['Not confirmed for ', names(missing), `, ${when}`] : `Yes, ${when}`;
@@ -107,7 +107,7 @@ function stabilityAnswer(c, events) {
   const elections = events.filter(event => event.type === 'leader_elected' && now() - Date.parse(event.time) < DAY);
   // The events begin with the start of the node that has run longest.
   const coversDay = c.nodes.some(node => now() - Date.parse(node.started_at) >= DAY);
-  const period = coversDay ? 'in 24 hours' : 'known to the running nodes';
+  const period = coversDay ? 'in the last 24 hours' : 'since the longest-running node started';
   const lost = elections.filter(event => event.cause === 'lost').length;
   return [
     lost > MAX_LOST_LEADERS ? 'No. ' : 'Yes. ',
@@ -119,15 +119,15 @@ function stabilityAnswer(c, events) {
 function diskAnswer(nodes) {
   const spare = node => (node.disk_free ?? 0) - (node.disk_reserve ?? 0);
   const [least] = nodes.toSorted((a, b) => spare(a) - spare(b));
-  return least && `${spare(least) > 0 ? 'Yes' : 'No'}. ${least.id} has the least, ${bytes(least.disk_free)}. ` +
-    `Below ${bytes(least.disk_reserve)} it takes no new writes.`;
+  return least && `${spare(least) > 0 ? 'Yes' : 'No'}. ${least.id} has the least free space (${bytes(least.disk_free)}). ` +
+    `It rejects new writes below ${bytes(least.disk_reserve)}.`;
 }
 
 function versionAnswer(nodes) {
   const versions = distinct(nodes.map(node => node.version));
   if (versions.length < 2) return 'Yes.';
   const users = version => [version, ' on ', names(nodes.filter(node => node.version === version)), '. '];
-  return ['No. ', versions.map(users), 'New features wait for the last upgrade.'];
+  return ['No. ', versions.map(users), 'New features become available once every node is upgraded.'];
 }
 
 const timeLeft = expiry => Date.parse(expiry) - now();
@@ -135,7 +135,8 @@ const timeLeft = expiry => Date.parse(expiry) - now();
 function certificateAnswer(c) {
   const nodes = c.nodes.filter(node => node.tls);
   if (!nodes.length) {
-    return user() && (user().identity ? 'Only operators may see them.' : 'There are none. The cluster runs without TLS and tokens.');
+    return user() &&
+      (user().identity ? 'Only operators can view certificates.' : 'There are none. The cluster is running without TLS or tokens.');
   }
   // The CAs come first, because a certificate that ends with its CA can't be renewed.
   const [first] = [
@@ -150,7 +151,7 @@ function certificateAnswer(c) {
     left > 0 ? [verdict, `. ${first.name} expires first, in ${duration(left)}.`] : `No. ${first.name} has expired.`,
     left < warning && h('span', {class: 'error'}, advice),
     nodes.map(({id, tls}) => tls.reload_error &&
-      h('p', {class: 'error'}, `${id} can’t load a changed file, so its next start would fail: ${tls.reload_error}`)),
+      h('p', {class: 'error'}, `${id} cannot reload a changed TLS file and would fail to restart: ${tls.reload_error}`)),
   ];
 }
 
@@ -194,7 +195,7 @@ function role(view, c, node) {
     if (view.failure) view.transferredTerm = null;
   }
   if (node.health === 'stopped' || node.health === 'unhealthy') return node.health;
-  if (nodeCondition(node) === 'unhealthy') return 'does not respond';
+  if (nodeCondition(node) === 'unhealthy') return 'not responding';
   if (node.role !== 'voter') return 'non-voting follower';
   if (node.state !== 'leader') return node.state;
   const possible = c.nodes.filter(isHealthyVoter).length > 1 && !nodeIsDown() && user()?.permissions.operator;
@@ -207,14 +208,14 @@ function effectOfFailure(c, node) {
   if (node.health === 'unhealthy') return 'No change: it is already unhealthy.';
   if (!responds(node)) return 'No change: it is already unreachable.';
   if (!c.leader) return 'It stops serving discovery.';
-  if (!isHealthyVoter(node)) return 'Its clients move to other nodes.';
-  if (!c.failure_tolerance) return 'Writes fail until a node is back.';
-  if (node.state === 'leader') return 'Another node leads after about a second. Writes wait, reads continue.';
-  return 'Its clients move to other nodes.' + (c.failure_tolerance === 1 ? ' A second failure would stop writes.' : '');
+  if (!isHealthyVoter(node)) return 'Its clients fail over to other nodes.';
+  if (!c.failure_tolerance) return 'Writes fail until quorum is restored.';
+  if (node.state === 'leader') return 'A new leader is elected in about a second. Writes wait; reads continue.';
+  return 'Its clients fail over to other nodes.' + (c.failure_tolerance === 1 ? ' A second failure would stop writes.' : '');
 }
 
 function lastContact(node) {
-  if (node.id === nodeName()) return 'serves this page';
+  if (node.id === nodeName()) return 'serving this page';
   if (nodeIsDown()) return '';
   if (node.state === 'leader') return 'just now';
   if (!node.last_contact) return node.health_since && `${duration(now() - Date.parse(node.health_since))} ago`;
@@ -232,17 +233,17 @@ const EVENTS = {
   node_reachable: ['healthy', 'is reachable again'],
   node_joined: ['healthy', 'joined the cluster'],
   became_voter: ['healthy', 'became a voter'],
-  lost_vote: ['warning', 'lost its vote'],
+  lost_vote: ['warning', 'became a non-voter'],
   node_removed: ['absent', 'was removed'],
 };
 
 function eventColumn(view, events) {
   const length = view.feedLength ?? FEED_LENGTH;
   return h('aside', {class: 'rail', 'aria-labelledby': 'feed-title'},
-    h('h2', {id: 'feed-title'}, 'What happened'),
-    !maySeeEvents() && h('p', {class: 'count'}, 'Elections, starts and stops need a token that was created with --metrics.'),
+    h('h2', {id: 'feed-title'}, 'History'),
+    !maySeeEvents() && h('p', {class: 'count'}, 'Viewing cluster events requires a token created with --metrics.'),
     h('ol', {class: 'feed'}, events.slice(0, length).map(eventEntry)),
-    events.length > length && button('Show earlier changes', () => view.feedLength = length + 3 * FEED_LENGTH));
+    events.length > length && button('Show earlier events', () => view.feedLength = length + 3 * FEED_LENGTH));
 }
 
 const feedEntry = (when, condition, title, ...lines) => h('li', {class: 'node-event'},
@@ -252,8 +253,8 @@ function eventEntry(event) {
   const [condition, what] = EVENTS[event.type] ?? ['unknown', event.type];
   const cause = {
     transferred: `${event.previous_leader} transferred leadership`,
-    lost: `the leader ${event.previous_leader} was lost`,
-    after_crash: 'it had not shut down cleanly',
+    lost: `the previous leader, ${event.previous_leader}, was lost`,
+    after_crash: 'after an unclean shutdown',
   }[event.cause];
   return feedEntry(time(event.time, exactClock), condition, [event.node, ' ', what],
     [cause, event.reason].filter(Boolean).join(': '),

@@ -96,7 +96,7 @@ export const tagList = (tags = []) => tags.length > 0 && h('div', {class: 'tags'
 // Marks
 
 export const CONDITION_WORDS = {
-  healthy: 'healthy', warning: 'warning', unhealthy: 'unhealthy', failing: 'fails calls', unknown: 'unknown',
+  healthy: 'healthy', warning: 'warning', unhealthy: 'unhealthy', failing: 'failing calls', unknown: 'unknown',
   maintenance: 'in maintenance', absent: 'no longer registered',
 };
 
@@ -152,10 +152,10 @@ function inProportion(conditions, limit) {
 }
 
 export const legend = () => definitions('legend', [
-  [[mark('healthy'), 'Healthy'], 'receives calls'],
-  [[mark('warning'), 'Warning'], 'receives calls, but a check warns'],
-  [[mark('failing'), 'Fails calls'], 'although it passes its checks'],
-  [[mark('unhealthy'), 'Unhealthy'], 'receives no calls'],
-  [[mark('maintenance'), 'Maintenance'], 'disabled by a user'],
-  [[mark('unknown'), 'Unknown'], 'no check has a result yet'],
+  [[mark('healthy'), 'Healthy'], 'receives traffic'],
+  [[mark('warning'), 'Warning'], 'receives traffic, but a check reports a warning'],
+  [[mark('failing'), 'Failing calls'], 'passes its health checks, but calls to it are failing'],
+  [[mark('unhealthy'), 'Unhealthy'], 'receives no traffic'],
+  [[mark('maintenance'), 'Maintenance'], 'taken out of service by a user'],
+  [[mark('unknown'), 'Unknown'], 'waiting for the first check result'],
 ]);

@@ -136,7 +136,7 @@ export const summarizeAll = () => [...state.services.keys()].map(summaryOf);
 
 /** The results of a try that count as failures, in words. */
 export const FAILED_RESULTS = {
-  '5xx': 'status 5xx', '429': 'status 429', 'refused': 'no connection', 'broken': 'broken connection', 'timeout': 'timeout',
+  '5xx': 'status 5xx', '429': 'status 429', 'refused': 'connection failed', 'broken': 'broken connection', 'timeout': 'timeout',
   'no_instance': 'no instance available',
 };
 
@@ -146,30 +146,30 @@ export const causesOf = ({results}) => Object.keys(FAILED_RESULTS)
   .sort((a, b) => results[b] - results[a])
   .map(result => FAILED_RESULTS[result]);
 
-export const failedShare = calls => `${percent(calls.failed)} of calls fail`;
+export const failedShare = calls => `${percent(calls.failed)} of calls failing`;
 
 /**
- * Describes the failing version of a service, and the other failing instances by cause, as in "p1 and p2 fail with status 503".
+ * Describes the failing version of a service, and the other failing instances by cause, as in "p1 and p2 are failing with status 503".
  * With capitalize, each text can begin a sentence. The id of an instance keeps its case.
  */
 export function describeFailing({failing, failingVersion}, {capitalize = false} = {}) {
   const others = failing.filter(instance => !failingVersion || instance.metadata?.version !== failingVersion.version);
   const texts = [...Map.groupBy(others, instance => instance.failsWith)].map(([cause, same]) =>
-    `${list(ids(same)).join('')} ${same.length > 1 ? 'fail' : 'fails'} with ${cause}`);
+    `${list(ids(same)).join('')} ${same.length > 1 ? 'are' : 'is'} failing with ${cause}`);
   if (failingVersion) {
     const version = `${capitalize ? 'Version' : 'version'} ${failingVersion.version}`;
-    texts.unshift(`${version} fails ${percent(failingVersion.failed)} of its tries (${causesOf(failingVersion)[0]})`);
+    texts.unshift(`${version} is failing ${percent(failingVersion.failed)} of its tries (${causesOf(failingVersion)[0]})`);
   }
   return texts;
 }
 
 // Why an instance is unhealthy, for one instance and for several.
 const FAILURES = {
-  unresponsive: ['does not respond', 'do not respond'],
-  refused: ['refuses connections', 'refuse connections'],
-  check: ['fails a health check', 'fail a health check'],
-  expired: ['sends no heartbeat', 'send no heartbeat'],
-  host: ['is on a host that fails a check', 'are on hosts that fail a check'],
+  unresponsive: ['is not responding', 'are not responding'],
+  refused: ['is refusing connections', 'are refusing connections'],
+  check: ['is failing a health check', 'are failing a health check'],
+  expired: ['is not sending heartbeats', 'are not sending heartbeats'],
+  host: ['is on a host with a failing check', 'are on hosts with a failing check'],
   reported: ['is reported as unhealthy', 'are reported as unhealthy'],
 };
 
@@ -209,7 +209,7 @@ export const problemsOf = memoize(({all, failingCalls, failingVersion, failing, 
     const cause = all.length > 0 && !failing.length && !failingVersion && causesOf(failingCalls)[0];
     parts.push(failedShare(failingCalls) + (cause ? ` (${cause})` : ''));
   }
-  if (!all.length) parts.push('no instance is registered');
+  if (!all.length) parts.push('no instances registered');
   parts.push(...describeFailing({failing, failingVersion}));
   parts.push(...failures(unhealthy).map(({verbs, instances, place}) => subject(ids(instances), ...verbs) + place));
   if (preserved.length) parts.push(subject(ids(preserved), 'unresponsive but kept available'));

@@ -48,7 +48,7 @@ function particulars(event) {
   const recorded = worthShowing(transitions).map(t => h('p', {}, time(Date.parse(t.time), exactTimeOfDay), ' ', t.message));
   return definitions(null, [
     ['When', when(event)],
-    [event.kind === 'crash' ? 'Reporter' : 'By', lines(transitions.map(t => t.by && origin(t.by)))],
+    [event.kind === 'crash' ? 'Reported by' : 'By', lines(transitions.map(t => t.by && origin(t.by)))],
     [transitions.every(isFailedStart) ? 'Processes' : 'Instances', lines([...instances, ...blamed].sort(compareNames))],
     ['Recorded', recorded.length > 0 && recorded],
     ['Seen by', distinct(transitions.flatMap(t => t.instance?.seen_by ?? [])).sort(compareNames).join(', ')],

@@ -45,11 +45,11 @@ export function feed(view, service) {
     unfold(view, [event]);
   }
   return h('aside', {class: 'rail', 'aria-labelledby': 'feed-title'},
-    h('div', {class: 'rail-head'}, h('h2', {id: 'feed-title', tabindex: -1}, 'What happened'), periodChooser(view)),
+    h('div', {class: 'rail-head'}, h('h2', {id: 'feed-title', tabindex: -1}, 'History'), periodChooser(view)),
     data && timeline(data, period, show),
     doubt && h('p', {class: 'history-note'}, doubt),
-    data?.more && h('p', {class: 'history-note'}, 'There are too many events. The oldest ones are left out.'),
-    data?.events.length === 0 && !doubt && h('p', {class: 'rest count'}, `Nothing happened in ${period.words}.`),
+    data?.more && h('p', {class: 'history-note'}, 'There are too many events to show. The oldest are omitted.'),
+    data?.events.length === 0 && !doubt && h('p', {class: 'rest count'}, `No events in ${period.words}.`),
     h('ol', {class: 'feed'}, data && items(view, data.events, service)));
 }
 

@@ -75,8 +75,8 @@ function keyOf({time, transitions: [first]}) {
 
 /** Says why the result of pollEvents may lack something that happened. It is empty if there is no such doubt. */
 export function doubtAbout({data, error}) {
-  if (error?.denied) return 'The history needs a token with --read.';
-  if (error) return data ? 'The history could not be updated.' : 'The history could not be read.';
-  if (data?.completeSince) return `The history is complete only since ${dayAndClock(data.completeSince)}.`;
+  if (error?.denied) return 'Viewing the history requires a token created with --read.';
+  if (error) return data ? 'The history could not be updated.' : 'The history could not be loaded.';
+  if (data?.completeSince) return `The history is incomplete before ${dayAndClock(data.completeSince)}.`;
   return isStale() ? 'The latest events may be missing.' : '';
 }

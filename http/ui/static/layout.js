@@ -31,7 +31,7 @@ let running = false;
  */
 export function layoutOf(calls) {
   if (!fits(calls)) {
-    return {reason: `It would have ${number(namesIn(calls).length)} services and ${number(calls.length)} arrows. ` +
+    return {reason: `It would contain ${number(namesIn(calls).length)} services and ${number(calls.length)} arrows. ` +
       `The limit is ${MAX_SERVICES} services and ${MAX_PAIRS} arrows.`};
   }
   for (const call of calls) recent.set(pairKey(call), {...call, seen: Date.now()});

@@ -65,8 +65,8 @@ export function serviceMap(calls, layout) {
   beginAtTrouble(boxes.map(([name]) => name), drawn);
 
   return [
-    width > $('#main').clientWidth && h('p', {class: 'count'}, 'Scroll the map to see all of it.'),
-    h('section', {class: classes('map', box.tall && 'tall', active && 'highlighted'), 'aria-label': 'Map of the services'},
+    width > $('#main').clientWidth && h('p', {class: 'count'}, 'Scroll to see the whole map.'),
+    h('section', {class: classes('map', box.tall && 'tall', active && 'highlighted'), 'aria-label': 'Service map'},
       h('div', {},
         h('svg', {width, height, 'aria-hidden': 'true'}, arrows),
         h('ul', {}, boxes.map(([name]) =>
@@ -200,15 +200,15 @@ const symbol = (style, kind, shape) =>
   h('svg', {class: classes('arrow', style), width: 16, height: 16, 'aria-hidden': 'true'}, h('path', {class: kind, d: `M8,8 ${shape}`}));
 
 const legend = calls => h('ul', {class: 'map-legend'},
-  h('li', {}, h('i', {class: 'line'}), 'Wider: more calls'),
-  h('li', {}, h('i', {class: 'line bad'}), 'Calls fail'),
+  h('li', {}, h('i', {class: 'line'}), 'Thicker: more traffic'),
+  h('li', {}, h('i', {class: 'line bad'}), 'Failing calls'),
   calls.some(securityText) && [
     h('li', {}, symbol(null, 'lock', LOCK), 'Encrypted'),
     h('li', {}, symbol('would_be_refused', 'cross', CROSS), 'Would be refused'),
     h('li', {}, symbol('refused', 'cross', CROSS), 'Refused'),
   ],
-  h('li', {}, h('i', {class: 'box unhealthy'}), 'Down, or calls to it fail'),
-  h('li', {}, h('i', {class: 'box warning'}), 'An instance fails calls or is unhealthy'),
+  h('li', {}, h('i', {class: 'box unhealthy'}), 'Down or failing calls'),
+  h('li', {}, h('i', {class: 'box warning'}), 'Has a failing or unhealthy instance'),
   h('li', {}, h('i', {class: 'box unregistered'}), 'Not registered'));
 
 function unconnected(names) {

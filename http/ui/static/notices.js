@@ -3,7 +3,7 @@
 import {now} from './api.js';
 import {command, href, link, mark, message} from './components.js';
 import {h} from './dom.js';
-import {duration, exactClock, list, number, sentence} from './format.js';
+import {count, duration, exactClock, list, number, sentence} from './format.js';
 import {hasNoLeader, isStale, may, nodeIsDown, nodeName, pollCalls, pollCluster, state, thisNode, user} from './state.js';
 
 /** Reports whether a node of the cluster has responded to the node that serves the page. */
@@ -21,46 +21,47 @@ const banner = (what, effect, advice, actions) => h('section', {class: 'notice',
   h('div', {class: 'actions'}, actions));
 
 function shownState() {
-  if (!state.confirmedAt) return 'What you see may be old.';
-  return `You see the state of ${exactClock(state.confirmedAt)}, which is ${duration(now() - state.confirmedAt)} old.`;
+  if (!state.confirmedAt) return 'The data shown may be stale.';
+  return `Showing data as of ${exactClock(state.confirmedAt)} (${duration(now() - state.confirmedAt)} ago).`;
 }
 
 /** The notice above a view, or null if all is well. The view of the cluster explains problems of the cluster itself. */
 export function notice(viewName) {
   const cluster = pollCluster().data;
   if (nodeIsDown()) {
-    return banner(`${nodeName()} does not respond.`, state.services && `${shownState()} Later changes are not shown.`,
-      'The page reconnects when the node is back. Other nodes may work.', openOn(otherNodes()));
+    return banner(`${nodeName()} is not responding.`, state.services && `${shownState()} Later changes are not shown.`,
+      'This page will reconnect when the node is back. Other nodes may still be available.', openOn(otherNodes()));
   }
   if (!state.services || !cluster || viewName === 'cluster') return null;
-  const seeCluster = h('a', {class: 'button', href: href('cluster')}, 'See the cluster');
+  const seeCluster = h('a', {class: 'button', href: href('cluster')}, 'View cluster');
   if (hasNoLeader()) {
-    return banner(`The cluster has no leader${cluster.leader_since ? ' since ' + exactClock(cluster.leader_since) : ''}.`,
-      `${shownState()} Discovery still uses that state. Registrations, heartbeats and other writes fail.`,
+    const since = cluster.leader_since;
+    return banner(since ? `The cluster has had no leader since ${exactClock(since)}.` : 'The cluster has no leader.',
+      `${shownState()} Discovery continues to serve this data. Registrations, heartbeats and other writes are failing.`,
       adviceWithoutLeader(cluster), seeCluster);
   }
   if (isStale()) {
     const reason = cluster.writes.reason ?? state.watchError?.message;
-    return banner(`${nodeName()} sends no new data.`, `${shownState()} Later changes are not shown.`,
+    return banner(`${nodeName()} has stopped sending updates.`, `${shownState()} Later changes are not shown.`,
       [reason && sentence(reason) + ' ', 'The other nodes may have newer data.'], openOn(otherNodes()));
   }
   if (!cluster.writes.available) {
-    return banner(`Writes through ${nodeName()} fail.`, 'Discovery still works.', sentence(cluster.writes.reason), seeCluster);
+    return banner(`Writes through ${nodeName()} are failing.`, 'Discovery still works.', sentence(cluster.writes.reason), seeCluster);
   }
   const unhealthy = votersOf(cluster).find(node => node.health === 'unhealthy');
   if (unhealthy && !cluster.failure_tolerance) {
-    return banner(`${unhealthy.id} is unhealthy.`, 'The cluster works, but it may not survive another failure.',
-      `The cause: ${unhealthy.problem}.`, seeCluster);
+    return banner(`${unhealthy.id} is unhealthy.`, 'The cluster is available, but it may not survive another failure.',
+      `Cause: ${unhealthy.problem}.`, seeCluster);
   }
   const unresponsive = votersOf(cluster).filter(node => !responds(node));
   if (unresponsive.length && !cluster.failure_tolerance) {
-    return banner(doNotRespond(unresponsive), 'The cluster works, but it would not survive another failure.',
+    return banner(doNotRespond(unresponsive), 'The cluster is available, but it would not survive another failure.',
       'Start the stopped nodes, or check the network.', seeCluster);
   }
   return null;
 }
 
-const doNotRespond = nodes => `${list(nodes.map(node => node.id)).join('')} ${nodes.length > 1 ? 'do' : 'does'} not respond.`;
+const doNotRespond = nodes => `${list(nodes.map(node => node.id)).join('')} ${nodes.length > 1 ? 'are' : 'is'} not responding.`;
 
 export const votersOf = cluster => cluster.nodes.filter(node => node.role === 'voter');
 export const quorumOf = cluster => Math.floor(votersOf(cluster).length / 2) + 1;
@@ -70,8 +71,8 @@ export function adviceWithoutLeader(cluster) {
   const needed = quorumOf(cluster) - votersOf(cluster).filter(responds).length;
   const allRun = unresponsive.every(node => node.health === 'unhealthy');
   if (needed <= 0 || allRun) return sentence(cluster.writes.reason ?? 'an election is in progress');
-  return `${doNotRespond(unresponsive)} With ${needed} more running, the nodes elect a leader by themselves. ` +
-    `If the others do run, ${nodeName()} is cut off from them: open the dashboard there.`;
+  return `${doNotRespond(unresponsive)} Start ${count(needed, 'more node')} to restore quorum; a leader is then elected automatically. ` +
+    `If the other nodes are already running, ${nodeName()} is partitioned from them; open the dashboard on one of them.`;
 }
 
 /** The page of a node that has not sent the services yet. */
@@ -86,16 +87,16 @@ export function notReady() {
   const reason = pollCluster().data?.writes.reason;
   if (target > applied) {
     return message(`${nodeName()} is catching up.`,
-      h('p', {}, `It has applied ${number(applied)} of ${number(target)} entries. Its data is old, so it shows nothing ` +
-        'until it is done. Don’t restart it.'),
+      h('p', {}, `It has applied ${number(applied)} of ${number(target)} log entries. Its data is stale, so nothing is shown ` +
+        'until it has caught up. Do not restart it.'),
       h('progress', {max: target, value: applied, 'aria-label': 'Entries applied'}),
       reason && h('p', {}, sentence(reason)),
       elsewhere);
   }
   return message(`${nodeName()} is not ready.`,
     h('p', {}, sentence(reason ?? error.message)),
-    h('p', {}, 'Its data may be old, so it shows nothing until it has caught up with a leader. ',
-      link('See the cluster', href('cluster')), '.'),
+    h('p', {}, 'Its data may be stale, so nothing is shown until it has caught up with a leader. ',
+      link('View cluster', href('cluster')), '.'),
     elsewhere);
 }
 
@@ -103,24 +104,24 @@ export function notReady() {
 export function unavailable(what, error) {
   if (!error || nodeIsDown()) return null;
   if (error.denied) return noPermission(what, error.needs ?? `read on ${what}`);
-  return message(`${nodeName()} can’t show ${what}.`, h('p', {}, sentence(error.message)));
+  return message(`${nodeName()} cannot show ${what}.`, h('p', {}, sentence(error.message)));
 }
 
 /** Says that the node leaves out services, or is null if the user may read all. */
 export function readLimit() {
   if (may('read', '*')) return null;
   const {read} = user().permissions;
-  return read.length ? ['Your token shows only ', list(read), '.'] : 'Your token may read no service.';
+  return read.length ? ['Your token can only read ', list(read), '.'] : 'Your token has no read access to any service.';
 }
 
 export function noPermission(what, needs) {
   const {name = 'anonymous', permissions} = user() ?? {};
   const readable = permissions?.read.filter(pattern => pattern !== '*') ?? [];
-  return message(`You may not see ${what}.`,
-    h('p', {}, `You are signed in as ${name}.`, readable.length > 0 && [' You may read ', list(readable), '.']),
-    h('p', {}, 'The operators of this cluster can give you access. Send them this line:'),
+  return message(`You do not have permission to view ${what}.`,
+    h('p', {}, `You are signed in as ${name}.`, readable.length > 0 && [' You have read access to ', list(readable), '.']),
+    h('p', {}, 'To request access, send this line to a cluster operator:'),
     command(`${name} needs ${needs}`),
-    h('p', {}, link('Back to the services you may see', href('services'))));
+    h('p', {}, link('Back to services', href('services'))));
 }
 
 /** Warns that failing calls may be unknown to the page. */
@@ -131,4 +132,4 @@ export function callsWarning() {
 }
 
 /** Names the nodes whose call reports a response of the API lacks. */
-export const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' The call reports of ', list(nodes), ' are missing.'];
+export const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' Call reports from ', list(nodes), ' are missing.'];

@@ -24,7 +24,7 @@ const MAX_HEALTHY = 200; // likewise, of the list of healthy services
 const MAX_TALL_ROWS = 8; // With more services, the plots are one line high.
 
 const GROUPS = {
-  down: 'Down', failing: 'Calls fail', partly: 'Partly down', remote: 'At another site', maintenance: 'In maintenance', healthy: 'Healthy',
+  down: 'Down', failing: 'Failing calls', partly: 'Degraded', remote: 'At another site', maintenance: 'In maintenance', healthy: 'Healthy',
 };
 
 const byName = (a, b) => compareNames(a.name, b.name);
@@ -45,7 +45,7 @@ const COLUMNS = [
   {label: 'Service', compare: byName},
   {label: 'Available', className: 'num', compare: (a, b) => a.available.length - b.available.length},
   {label: 'Instances by zone', compare: byShare},
-  {label: 'What is wrong', compare: (a, b) => byGroup(a, b) || compareNames(problemsOf(a), problemsOf(b))},
+  {label: 'Problem', compare: (a, b) => byGroup(a, b) || compareNames(problemsOf(a), problemsOf(b))},
   {label: 'Callers', className: 'num wide', compare: (a, b) => callerCount(b) - callerCount(a)},
   {label: 'Changed', className: 'num', compare: (a, b) => changedAt(b) - changedAt(a)},
 ];
@@ -98,10 +98,11 @@ export function overview(view) {
         h('span', {class: 'count', role: 'status'}, filtered && count(rows.length, 'service'))),
       table(view, rows, grouped, plots),
       plots && rows.length > 0 && h('p', {key: 'plots', class: 'rest count'},
-        `Calls to each service, after retries. Figures cover the last ${callsWindow()}, plots ${duration(plots.axis.end - plots.axis.begin)}.`,
+        `Calls to each service, after retries. Values cover the last ${callsWindow()}; `,
+        `plots cover ${duration(plots.axis.end - plots.axis.begin)}.`,
         seriesProblem(plots.series)),
       filtered && !rows.length && h('p', {key: 'none', class: 'rest count'},
-        'No service matches. The search looks at names, tags, versions, zones, instance ids and addresses.'),
+        'No matching services. You can search by name, tag, version, zone, instance ID or address.'),
       listsHealthy && groups.healthy.length > 0 && healthyList(view, groups.healthy)),
     feed(view));
 }
@@ -127,7 +128,7 @@ function headline(all, {down, failing, partly, remote}) {
   const {retried = [], lost = []} = Object.groupBy(others, s => s.failing.length ? 'retried' : 'lost');
   const parts = [];
   if (down.length) parts.push(named(down), down.length === 1 ? ' is down. ' : ' are down. ');
-  if (failing.length) parts.push('Calls to ', named(failing), ' fail. ');
+  if (failing.length) parts.push('Calls to ', named(failing), ' are failing. ');
   if (versions.length) parts.push('A version of ', named(versions), ' is failing. ');
   if (retried.length) {
     const one = retried.flatMap(s => s.failing).length === 1;
@@ -140,7 +141,7 @@ function headline(all, {down, failing, partly, remote}) {
     parts.push(`${count(lost.length, ...words)} lost instances.`);
   }
   if (parts.length) return parts;
-  if (!all.length) return 'Nothing is registered now.';
+  if (!all.length) return 'No services are currently registered.';
   const verdict = hasAllCalls() ? 'healthy' : 'registered'; // Checks alone do not show that a service works.
   if (all.length === 1) return [serviceLink(all[0].name), ` ${isLive() ? 'is' : 'was'} ${verdict}.`];
   return `All ${number(all.length)} services ${isLive() ? 'are' : 'were'} ${verdict}.`;
@@ -154,7 +155,7 @@ function whereToLook(view, all, {down, failing, partly}, failedMachines) {
     }
     return [
       `All ${number(instances.length)} instances ${preposition} `, button(place, show, {class: 'inline'}),
-      ` have failed, the first at ${clock(earliest(instances))}. Look at that ${kind} first.`,
+      ` have failed, starting at ${clock(earliest(instances))}. Check that ${kind} first.`,
     ];
   }
   const [zone] = outages(all, 'zone');
@@ -164,15 +165,17 @@ function whereToLook(view, all, {down, failing, partly}, failedMachines) {
 
   const [expired] = expiredServices();
   if (expired) {
-    const cause = expired.check ? 'a check had failed for too long' : 'no heartbeat';
-    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)}: ${cause}.`];
+    const cause = expired.check ? 'a health check had been failing for too long' : 'it stopped sending heartbeats';
+    return ['The last instance of ', serviceLink(expired.service), ` was removed at ${clock(expired.time)} because ${cause}.`];
   }
   const [worst] = [...down, ...failing, ...partly].sort(worstFirst);
-  if (worst?.failingCalls || worst?.failingVersion || worst?.failing.length) return ['Look at ', serviceLink(worst.name), ` first: ${problemsOf(worst)}.`];
+  if (worst?.failingCalls || worst?.failingVersion || worst?.failing.length) {
+    return ['Check ', serviceLink(worst.name), ` first: ${problemsOf(worst)}.`];
+  }
   if (worst) {
     const failed = [...worst.unhealthy, ...worst.preserved, ...worst.unknown];
     const since = earliest(failed.length ? failed : worst.maintenance);
-    return ['Look at ', serviceLink(worst.name), ` first. Since ${clock(since)}: ${problemsOf(worst)}.`];
+    return ['Check ', serviceLink(worst.name), ` first: ${problemsOf(worst)} (since ${clock(since)}).`];
   }
   const total = field => all.reduce((n, summary) => n + summary[field].length, 0);
   const part = (field, words) => total(field) > 0 && `, ${number(total(field))} ${words}`;
@@ -207,12 +210,12 @@ function table(view, rows, grouped, plots) {
     h('table', {class: plots ? 'services ' + plots.className : 'services', 'aria-label': 'Services'},
       h('thead', {}, h('tr', {},
         (plots ? PLOT_COLUMNS : COLUMNS).map(column => sortableHead(view, column)),
-        plots && columnHead('What is wrong', 'sr-only'))),
+        plots && columnHead('Problem', 'sr-only'))),
       [...sections].map(([heading, summaries]) => h('tbody', {key: heading},
         heading && groupRow(heading, heading !== 'New' && number(size(heading))),
         summaries.map(summary => row(summary, plots))))),
     rows.length > limit && h('p', {key: 'rest', class: 'rest'},
-      button(`Show more of ${number(rows.length)}`, () => view.maxRows = limit + MAX_ROWS)),
+      button(`Show more (${number(rows.length)} total)`, () => view.maxRows = limit + MAX_ROWS)),
   ];
 }
 
@@ -278,17 +281,17 @@ function healthyList(view, services) {
       h('p', {class: 'rest'}, button(`Show all ${number(services.length)}`, () => view.allHealthy = true)));
 }
 
-const nothingToSee = () => message(may('read', '*') ? 'Nothing is registered yet.' : 'There is no service that you may see.',
-  h('p', {}, readLimit() ?? 'A service shows up here within a second after it has registered.'));
+const nothingToSee = () => message(may('read', '*') ? 'Nothing is registered yet.' : 'No services are visible to you.',
+  h('p', {}, readLimit() ?? 'Services appear here within a second of registering.'));
 
 function firstSteps() {
   const node = url('..').replace(/\/$/, '');
   return message('Nothing is registered yet.',
-    h('p', {}, 'Run any application through Muster. It is registered while it runs and gone when it exits:'),
+    h('p', {}, 'Run any application through Muster. It is registered when it starts and deregistered when it exits:'),
     command(`muster run hello --addr ${node} --port 8000 -- python3 -m http.server 8000`),
     h('p', {}, 'Or register over HTTP:'),
     command(`${curl('services/hello/instances/h1', '-X PUT ')} -d '{"address": "127.0.0.1", "port": 8000}'`),
-    h('p', {class: 'wait'}, mark('unknown'), 'Waiting for the first instance. It shows up here within a second.'),
+    h('p', {class: 'wait'}, mark('unknown'), 'Waiting for the first instance. It will appear here within a second of registering.'),
     h('h2', {}, 'Legend'),
     legend());
 }

@@ -100,7 +100,7 @@ export function plotCells(name, transitions, axis) {
   const losses = statusChanges(transitions, axis).filter(change => change.condition === 'unhealthy');
   return MEASURES.map(measure => {
     const values = points.map(point => point[measure.field]).filter(value => value !== null);
-    const highest = values.length > 0 && `at most ${measure.format(Math.max(...values))}${measure.unit}`;
+    const highest = values.length > 0 && `peak ${measure.format(Math.max(...values))}${measure.unit}`;
     return h('td', {class: 'measure', 'data-label': measure.head, title: highest && `${measure.label}: ${highest}`},
       h('span', {class: valueClass(current, measure)}, valueText(current, measure)),
       h('svg', {role: 'img', 'aria-label': highest || 'not measured'},
@@ -127,7 +127,7 @@ export function servicePlots(view, name, transitions) {
   const figuresPeriod = view.step ? `at ${exactClock(step)}` : `last ${callsWindow()}`;
   const readout = view.step
     ? [`Values from ${period}`, !point && ': no report', '. ', events && h('b', {}, events)]
-    : 'Point at a plot to see the values of that time.';
+    : 'Hover over a plot to see the values at that time.';
 
   function choose(time) {
     view.step = time;
@@ -153,7 +153,7 @@ export function servicePlots(view, name, transitions) {
     h('h2', {}, 'Calls ', h('span', {}, `since ${exactClock(axis.begin)}, after retries.`,
       seriesProblem(series), ' ', readLimit())),
     h('div', {
-      role: 'slider', tabindex: 0, 'aria-label': 'Time in the plots', 'aria-valuemin': axis.begin, 'aria-valuemax': axis.end - STEP,
+      role: 'slider', tabindex: 0, 'aria-label': 'Selected time', 'aria-valuemin': axis.begin, 'aria-valuemax': axis.end - STEP,
       'aria-valuenow': step, 'aria-valuetext': `${period}. ${values}. ${events}`,
       onpointermove, onpointerdown: onpointermove, onkeydown, onfocus: () => choose(view.step ?? step), onblur: () => choose(null),
       onpointerleave: ({currentTarget, pointerType}) => pointerType === 'touch' || currentTarget.matches(':focus-visible') || choose(null),

@@ -34,7 +34,7 @@ const isAccepted = rollout => rollout.state === 'promoted' || rollout.state === 
 
 export const restOf = split => Math.round(100 * [...split.values()].reduce((rest, share) => rest - share, 100)) / 100;
 
-export const shareText = (split, version) => split.has(version) ? `${split.get(version)}%` : `rest: ${restOf(split)}%`;
+export const shareText = (split, version) => split.has(version) ? `${split.get(version)}%` : `${restOf(split)}% (unlisted)`;
 
 export const versionName = version => version || 'no version';
 
@@ -51,14 +51,14 @@ export function policyOf(name) {
   const shares = [...split.keys()].sort(compareNames).map(version => `${versionName(version)}: ${split.get(version)}%`);
   const entries = [
     ['Allowed callers', access && `${access.allow.join(', ') || 'none'} (${access.enforce ? 'enforced' : 'not enforced'})`],
-    ['Split', split.size > 0 && [...shares, `rest: ${restOf(split)}%`].join(', ')],
+    ['Split', split.size > 0 && [...shares, `unlisted versions: ${restOf(split)}%`].join(', ')],
     ['Automatic rollouts', policy.auto_rollout && `${policy.auto_rollout} each`],
     ['Accepted versions', versions(isAccepted)],
     ['Rejected versions', versions(rollout => rollout.state === 'rolled_back')],
-    ['Sticky', sticky && (sticky.header ? `header ${sticky.header}` : `cookie ${sticky.cookie}`)],
+    ['Sticky sessions', sticky && (sticky.header ? `header ${sticky.header}` : `cookie ${sticky.cookie}`)],
     ['Pin header', policy.pin_header],
     ['Calls', limitsOf(policy)],
-    ...routes.map(route => [`Route ${route.prefix}`, limitsOf(route) || 'as other calls']),
+    ...routes.map(route => [`Route ${route.prefix}`, limitsOf(route) || 'same as other calls']),
   ];
   return entries.some(([, text]) => text) && h('section', {key: 'policy', class: 'policy'}, h('h2', {}, 'Policy'), definitions(null, entries));
 }

@@ -15,15 +15,15 @@ const VERDICTS = {promoted: 'promoted', skipped: 'accepted without a comparison'
 const ACTIONS = {
   abort: {
     label: 'Abort', states: ['running', 'promoted', 'skipped'],
-    effect: 'will be rejected, and get calls only if no other version is healthy. Its instances keep running.',
+    effect: 'will be rejected and will receive traffic only if no other version is healthy. Its instances keep running.',
   },
   promote: {
     label: 'Promote', states: ['running', 'rolled_back'],
-    effect: 'will be accepted at once, and its instances will get their full share of the calls.',
+    effect: 'will be accepted immediately, and its instances will receive their full share of traffic.',
   },
   retry: {
     label: 'Retry', states: ['rolled_back'],
-    effect: 'will get another rollout as soon as it has a healthy instance.',
+    effect: 'will be rolled out again as soon as it has a healthy instance.',
   },
 };
 
@@ -106,7 +106,7 @@ function shareBar(split, canary, available) {
   const versions = distinct(available.map(instance => instance.metadata?.version ?? '')).sort(compareNames);
   const baseline = versions.filter(version => !split.has(version)).map(versionName);
   return [
-    h('ul', {class: 'shares', 'aria-label': 'Shares of the calls'},
+    h('ul', {class: 'shares', 'aria-label': 'Traffic split'},
       h('li', {}, h('b', {}, `${share}%`), ` to ${canary}`),
       baseline.length > 0 && h('li', {}, h('b', {}, `${restOf(split)}%`), ' to ', list(baseline, 3))),
     h('svg', {class: 'share-bar', width: '100%', height: 16, 'aria-hidden': 'true'},
@@ -120,7 +120,7 @@ function steps({step}) {
     if (n + 1 < step) return h('li', {class: 'passed'}, '✓ ', label);
     return h('li', n + 1 === step ? {class: 'present', 'aria-current': 'step'} : {}, label);
   }
-  return h('ol', {class: 'steps', 'aria-label': 'Steps'}, ['At most 5%', 'Fair share', 'Verdict'].map(item));
+  return h('ol', {class: 'steps', 'aria-label': 'Steps'}, ['Up to 5%', 'Fair share', 'Verdict'].map(item));
 }
 
 // A reason leaves out a side whose figures are all 0.
@@ -139,8 +139,8 @@ function figures(version, {canary = NO_FIGURES, baseline = NO_FIGURES}) {
     return h('tr', {}, h('th', {scope: 'row'}, name), cells.map(cell => h('td', {class: 'num'}, cell)));
   }
   const heads = ['Calls', 'Failed', 'Stalled', '4xx', 'Median', 'p90', 'Crashes'];
-  return h('table', {'aria-label': 'Figures of the rollout'},
-    h('caption', {}, 'First tries of calls. The latency leaves out the warm-up.'),
+  return h('table', {'aria-label': 'Canary and baseline metrics'},
+    h('caption', {}, 'Only the first try of each call is counted. Latency excludes warm-up.'),
     h('thead', {}, h('tr', {}, columnHead('Version'), heads.map(head => columnHead(head, 'num')))),
     h('tbody', {}, row(version, canary, baseline), row('Baseline', baseline, canary)));
 }

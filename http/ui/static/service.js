@@ -36,15 +36,15 @@ export function service(view, name) {
   if (!summary.instances.has(view.form?.id)) view.form = null;
   return h('div', {class: 'page split'},
     h('section', {},
-      h('h1', {}, registered || summary.failingCalls ? headline(summary) : `There is no service “${name}”.`),
+      h('h1', {}, registered || summary.failingCalls ? headline(summary) : `Service “${name}” not found.`),
       h('p', {class: 'lead'},
-        registered ? explanation(summary) : 'Nothing is registered under that name. This page shows it when it registers.'),
+        registered ? explanation(summary) : 'Nothing is registered under that name. This page will update when an instance registers.'),
       callsTo(name) && failedTries([callsTo(name)]),
       callsWarning(),
       rolloutOf(view, summary),
       servicePlots(view, name, history.transitions),
       registered && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {key: 'tools', class: 'tools'},
-        searchField(view, 'Find instances', 'Id, tag or address')),
+        searchField(view, 'Find instances', 'ID, tag or address')),
       registered && table(view, summary, history),
       triesOf(name),
       policyOf(name),
@@ -74,25 +74,25 @@ function explanation(summary) {
   const {name, available, failing, failingCalls, failingVersion, unhealthy, unknown, preserved, maintenance, changed} = summary;
   const sentences = describeFailing(summary, {capitalize: true}).map(text => text + '.');
   const causes = failingCalls ? causesOf(failingCalls) : [];
-  if (causes.length && !sentences.length) sentences.push(`Causes of the failures: ${causes.join(', ')}.`);
+  if (causes.length && !sentences.length) sentences.push(`Failure causes: ${causes.join(', ')}.`);
   if (summary.servedFrom) sentences.unshift(`It has been ${describeServedFrom(summary.servedFrom)}.`);
   const headlineHasNoShare = failingVersion || (failing.length && !failingCalls);
-  if (headlineHasNoShare) sentences.push(`After retries, ${percent(callsTo(name).failed)} of all calls fail.`);
+  if (headlineHasNoShare) sentences.push(`After retries, ${percent(callsTo(name).failed)} of all calls are failing.`);
   const unresponsiveZones = new Set(preserved.map(instance => instance.zone));
   const takenOut = new Set(unhealthy.filter(instance => unresponsiveZones.has(instance.zone) && isUnresponsive(instance)));
   if (preserved.length) {
     const unresponsive = [...preserved, ...takenOut];
     sentences.push(`${count(unresponsive.length, 'instance')}${placeOf(unresponsive)} stopped responding at the same time.`,
-      'That looks like a broken network, not like crashes,',
-      `so Muster marked ${number(takenOut.size)} as unhealthy and keeps ${number(preserved.length)} available. Look at the network first.`);
+      'This looks like a network failure rather than crashes,',
+      `so Muster marked ${number(takenOut.size)} as unhealthy and kept ${number(preserved.length)} available. Check the network first.`);
   }
   for (const {verbs: [one, many], instances, place} of failures(unhealthy.filter(instance => !takenOut.has(instance)))) {
     const what = subject(ids(instances), `${place} ${one}`.trim(), `${place} ${many}`.trim());
-    sentences.push(`${what} since ${exactClock(earliest(instances))}.`);
+    sentences.push(`${what} (since ${exactClock(earliest(instances))}).`);
   }
   const machines = outages(summarizeAll(), 'address');
   const machine = unhealthy.find(instance => machines.has(instance.address))?.address;
-  if (machine) sentences.push(`Nothing else works at ${machine} either: look at that machine.`);
+  if (machine) sentences.push(`All other instances at ${machine} are also down. Check that machine.`);
   if (unknown.length) sentences.push(`${subject(ids(unknown), 'has', 'have')} an unknown status.`);
   if (maintenance.length) {
     const reason = maintenance.length === 1 && maintenance[0].maintenance.reason;
@@ -100,7 +100,7 @@ function explanation(summary) {
   }
   if (!available.length) {
     const callers = list(callersOf(name)).join('');
-    sentences.push(`Bring an instance back, or start another. Until then every call${callers && ' from ' + callers} fails.`);
+    sentences.push(`Restore an instance or start a new one. Until then, every call${callers && ' from ' + callers} will fail.`);
   }
   const [lastChange] = historyOf(name).transitions; // The history includes removed instances.
   const latest = Math.max(changed, lastChange?.time ?? 0);
@@ -114,15 +114,15 @@ function relations(name) {
   return [
     callers.length ? ['Called by ', links(callers), '. '] : !callsTo(name) && 'No incoming calls were reported. ',
     callees.length > 0 && ['Calls ', links(callees), '. '],
-    callers.length + callees.length > 0 && [link('See the calls', href('calls', name)), '. '],
+    callers.length + callees.length > 0 && [link('View calls', href('calls', name)), '. '],
   ];
 }
 
 function watcherList(view, watchers) {
   const total = watchers.reduce((n, watcher) => n + watcher.count, 0);
-  if (!total) return 'No client watches it.';
+  if (!total) return 'No clients are watching this service.';
   return [
-    button(`${count(total, 'client watches', 'clients watch')} it`, () => view.showWatchers = !view.showWatchers,
+    button(`${count(total, 'client is', 'clients are')} watching this service`, () => view.showWatchers = !view.showWatchers,
       {class: 'quiet', 'aria-expanded': String(Boolean(view.showWatchers))}),
     view.showWatchers && [': ', list(watchers.map(w => `${w.name} (${number(w.count)} on ${w.node})`), 50)],
     '.',
@@ -167,13 +167,13 @@ function arrange(view, summary) {
 
 function table(view, summary, history) {
   const versions = arrange(view, summary);
-  if (!versions.length) return h('p', {class: 'rest count'}, 'No instance matches.');
+  if (!versions.length) return h('p', {class: 'rest count'}, 'No matching instances.');
   const axis = timeAxis(summary, history);
   const hasVersions = summary.all.some(versionOf);
   function rowsOf(id, version) {
     const instance = summary.instances.get(id);
     if (!instance) return wideRow('gone', `${id} is no longer registered.`, '.' + id);
-    if (versionOf(instance) !== version) return wideRow('gone', `${id} has another version now.`, '.' + id);
+    if (versionOf(instance) !== version) return wideRow('gone', `${id} is now running a different version.`, '.' + id);
     return [
       row(view, instance, timeline(axis, instance, history)),
       view.form?.id === id && wideRow('confirm', maintenanceForm(view, summary, instance)),
@@ -198,7 +198,7 @@ function showMore(view, {version, shown, hidden}) {
   const trouble = hidden.filter(instance => conditionOf(instance) !== 'healthy').length;
   const left = trouble || hidden.length;
   const more = Math.min(MORE_ROWS, left);
-  const label = `Show ${more < left ? more + ' of ' : ''}${number(left)} ${trouble ? 'more with problems' : 'healthy ones'}`;
+  const label = `Show ${more < left ? more + ' of ' : ''}${number(left)} ${trouble ? 'more with problems' : 'healthy'}`;
   return button(label, () => view.limits.set(version, shown.length + more));
 }
 
@@ -215,7 +215,7 @@ function row(view, instance, hour) {
     h('td', {class: 'now'},
       h('b', {}, CONDITION_WORDS[condition]), ' ',
       condition === 'failing' ? `with ${instance.failsWith}` : h('span', {}, age(conditionSince(instance))),
-      condition === 'unhealthy' && h('span', {}, ', gets no calls'),
+      condition === 'unhealthy' && h('span', {}, ', receiving no traffic'),
       h('span', {class: 'output'}, evidence(instance))),
     h('td', {class: 'num weight'}, weight),
     h('td', {class: 'num two-lines lease'},
@@ -237,35 +237,35 @@ function whereabouts(instance) {
 }
 
 function expiry({expired_at: expiredAt, deregister_after: delay}) {
-  return delay ? `removal ${clock(Date.parse(expiredAt) + parseDuration(delay))}` : 'expired';
+  return delay ? `removal at ${clock(Date.parse(expiredAt) + parseDuration(delay))}` : 'expired';
 }
 
 // Describes the result of a check, like Check.Explanation in package registry. It returns undefined if there is nothing to say.
 function explain({preserved, reason, output, ttl, hold_time: holdTime}) {
-  if (preserved) return `${output}; the instance stays available, because too many instances time out at the same time`;
+  if (preserved) return `${output}; kept in discovery because too many instances in the same service and zone are timing out at once`;
   if (reason === 'partly_reachable') return `partly reachable: ${output}`;
   if (reason === 'ttl_expired') return `TTL expired: no heartbeat for ${ttl}`;
-  if (reason === 'damped') return `damped: the instance is flapping, and returns after it has passed its checks for ${holdTime}`;
+  if (reason === 'damped') return `damped: the instance is flapping and will return to service after passing its checks for ${holdTime}`;
   return output;
 }
 
 function evidence({maintenance, expired, failing_host_check: hostCheck, lease, reported, checks = []}) {
-  if (maintenance.host) return `with its host ${maintenance.host}` + (maintenance.reason ? ': ' + maintenance.reason : '');
+  if (maintenance.host) return `inherited from host ${maintenance.host}` + (maintenance.reason ? ': ' + maintenance.reason : '');
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
   const outputOf = check => check.preserved ? 'no response, but kept available' : explain(check) ?? check.status;
   const results = [...Map.groupBy(worstFirst, outputOf)]
     .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
-  const hostFailure = hostCheck && `the check ${hostCheck} of the host does not pass`;
+  const hostFailure = hostCheck && `host check ${hostCheck} is not passing`;
   return [expired && `no heartbeat for ${lease.ttl}`, hostFailure, reported?.output, ...results].filter(Boolean).join('; ');
 }
 
 function details({service, id, tags, metadata = {}, lease, reported, maintenance, checks = []}) {
-  const removal = lease?.deregister_after ? `removed ${lease.deregister_after} after it expires` : 'never removed by itself';
+  const removal = lease?.deregister_after ? `removed ${lease.deregister_after} after it expires` : 'never removed automatically';
   const rule = check => check.type !== 'ttl'
     ? `${check.type} ${check.path ?? ''} every ${check.interval}, unhealthy after ${count(check.fall, 'failure')}`
     : check.ttl ? `unhealthy after ${check.ttl} without a report` : 'set by a client';
-  const describe = check => `${rule(check)}. Now ${check.status}${explain(check) ? ': ' + explain(check) : ''}`;
+  const describe = check => `${rule(check)}. Currently ${check.status}${explain(check) ? ': ' + explain(check) : ''}`;
   return definitions(null, [
     ['Tags', tags?.join(', ')],
     ...Object.entries(metadata),
@@ -354,7 +354,7 @@ function maintenanceSwitch(view, instance) {
   }
   return button(h('i'), toggle, {
     class: 'switch', role: 'switch', 'aria-checked': String(instance.maintenance.enabled),
-    'aria-label': `Maintenance of ${instance.id}`,
+    'aria-label': `Maintenance for ${instance.id}`,
     disabled: hasNoLeader() || nodeIsDown() || !may('write', instance.service) || Boolean(instance.maintenance.host),
   });
 }
@@ -362,7 +362,7 @@ function maintenanceSwitch(view, instance) {
 function maintenanceForm(view, summary, instance) {
   function close() {
     view.form = view.failure = null;
-    redrawAndFocus(`[aria-label="Maintenance of ${CSS.escape(instance.id)}"]`);
+    redrawAndFocus(`[aria-label="Maintenance for ${CSS.escape(instance.id)}"]`);
   }
   async function onsubmit(event) {
     event.preventDefault();
@@ -372,7 +372,7 @@ function maintenanceForm(view, summary, instance) {
     if (event.key === 'Escape') close();
   }
   return h('form', {key: instance.id, onsubmit, onkeydown},
-    h('label', {for: 'reason'}, `Reason for the maintenance of ${instance.id}`),
+    h('label', {for: 'reason'}, `Reason for putting ${instance.id} into maintenance`),
     h('input', {id: 'reason', placeholder: 'kernel update, back by 04:00', maxlength: 200, 'aria-describedby': 'effect'}),
     h('button', {class: 'button main'}, 'Start maintenance'),
     button('Cancel', close, {class: 'button'}),
@@ -381,10 +381,10 @@ function maintenanceForm(view, summary, instance) {
 
 function effectOfMaintenance({name, available}, instance) {
   const others = available.filter(other => other !== instance);
-  if (!isAvailable(instance)) return 'It gets no calls now, and will get none when it is healthy again.';
-  if (!others.length) return `It is the last one available: callers of ${name} would fail, unless it can fail over to another site.`;
+  if (!isAvailable(instance)) return 'This instance is not receiving traffic, and will not receive any when it recovers.';
+  if (!others.length) return `This is the last available instance. Calls will fail unless ${name} can fail over to another site.`;
   if (instance.zone && !others.some(other => other.zone === instance.zone)) {
-    return `No other instance in ${instance.zone} is available. Calls go to other zones.`;
+    return `No other instance in ${instance.zone} is available. Traffic will go to other zones.`;
   }
-  return `${count(others.length, 'other stays', 'others stay')} available.`;
+  return `${count(others.length, 'other instance')} will remain available.`;
 }

@@ -24,7 +24,7 @@ export async function signIn() {
 }
 
 function describe(error) {
-  if (error.name === 'SecurityError') return 'The browser does not let this page keep the token. Allow it to store site data.';
+  if (error.name === 'SecurityError') return 'The browser blocked this page from storing the token. Allow site data for this page.';
   if (!(error instanceof Problem) || error.noResponse) return 'The node did not respond. Try again.';
   return sentence(error.message);
 }
@@ -33,7 +33,7 @@ function showForm(failure, onSuccess) {
   async function onsubmit(event) {
     event.preventDefault();
     const token = $('#token').value.trim();
-    if (!/^[!-~]+$/.test(token)) return showForm('Enter only the token. It is one word that begins with muster_.', onSuccess);
+    if (!/^[!-~]+$/.test(token)) return showForm('Enter only the token. It starts with muster_ and contains no spaces.', onSuccess);
     patch($('#failure')); // Screen readers announce the same error again only after a change.
     try {
       const me = await read('me', token);
@@ -52,15 +52,15 @@ function showForm(failure, onSuccess) {
       }),
       h('button', {class: 'button main'}, 'Sign in'),
       h('p', {id: 'failure', class: 'error', role: 'alert'}, failure)),
-    h('p', {class: 'count'}, 'This tab keeps the token until you sign out or close it. An operator creates a token with:'),
+    h('p', {class: 'count'}, 'The token is stored in this tab until you sign out or close it. An operator can create one with:'),
     h('pre', {class: 'command'}, `muster token create NAME --read '*'`))));
   $('#token').focus();
   $('#token').select();
 }
 
-const needsHTTPS = () => h('div', {class: 'sign-in'}, message('Signing in needs HTTPS.',
-  h('p', {}, 'This cluster needs a token, but the page came over plain HTTP. Others on the network could read the token.'),
-  h('p', {}, 'Open the dashboard at an address that begins with https://.')));
+const needsHTTPS = () => h('div', {class: 'sign-in'}, message('Signing in requires HTTPS.',
+  h('p', {}, 'This cluster requires a token, but the page was loaded over plain HTTP, where the token could be intercepted.'),
+  h('p', {}, 'Open the dashboard at an https:// address.')));
 
 export let leaving = false;
 

@@ -220,7 +220,7 @@ export function historyOf(service) {
 /** Watches all services until the signal aborts. After an error it starts again with a full copy. */
 export async function watchServices(signal) {
   while (!signal.aborted) {
-    let failure = new Error('the node has ended the watch');
+    let failure = new Error('the node closed the watch');
     state.watching = false;
     try {
       for await (const {events, node} of watch('all=true&transitions=true', signal)) {

@@ -39,7 +39,7 @@ export function triesOf(name) {
     h('h2', {}, 'Tries ', h('span', {}, `in the last ${callsWindow()}. ${percent(calls.retries)} were retries.`)),
     h('p', {class: 'count'}, 'A call can take several tries. It fails only if its last try fails.'),
     h('div', {},
-      table(['Result', 'Tries', 'Of all tries'], results.map(resultRow)),
+      table(['Result', 'Tries', 'Share of tries'], results.map(resultRow)),
       versionTable(calls.versions, splitOf(name)),
       calls.instances.length > 0 && table(['Instance and last failure', 'Failed tries'], calls.instances.map(instanceRow))));
 }
@@ -48,7 +48,7 @@ const redIf = (red, text) => h('span', {class: red && 'error'}, text);
 
 // With a split, the table has the share of each version beside the measured one. It includes versions that should get calls, but have none.
 function versionTable(versions, split) {
-  const heads = split.size ? ['Planned', 'Of all tries'] : ['Of all tries'];
+  const heads = split.size ? ['Target', 'Share of tries'] : ['Share of tries'];
   const missing = [...split.keys()].filter(version => split.get(version) > 0 && !versions.some(v => v.version === version));
   const all = [...versions, ...missing.map(version => ({version, share: 0, failed: 0, p99: '0s'}))];
   const row = tries => {
@@ -57,7 +57,7 @@ function versionTable(versions, split) {
     return [versionName(tries.version), ...shares, redIf(isFailing(tries), percent(tries.failed)), p99 ? `${figure(p99)} ms` : '–'];
   };
   return all.some(v => v.version) &&
-    table(['Version', ...heads, 'Failed tries', 'p99 of a try'], all.sort((a, b) => compareNames(a.version, b.version)).map(row));
+    table(['Version', ...heads, 'Failed tries', 'p99 per try'], all.sort((a, b) => compareNames(a.version, b.version)).map(row));
 }
 
 const instanceRow = ({id, cause, failing, failed_tries: tries}) => [[id, ': ', redIf(failing, cause)], number(tries)];

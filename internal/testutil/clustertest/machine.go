@@ -1,5 +1,5 @@
-// Package clustertest has what the tests of the packages under cluster share: a state machine, a network with a
-// firewall, and a log.
+// Package clustertest provides shared fixtures for testing the packages under cluster: a state
+// machine, a network with a firewall, and a log.
 package clustertest
 
 import (

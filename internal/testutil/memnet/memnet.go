@@ -1,5 +1,5 @@
-// Package memnet is a network in memory. Tests in virtual time need it, because time stands still while a goroutine
-// waits for a socket.
+// Package memnet implements an in-memory network. Tests that run in virtual time require it,
+// because the virtual clock does not advance while a goroutine is blocked on a real socket.
 package memnet
 
 import (

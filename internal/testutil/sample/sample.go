@@ -1,5 +1,6 @@
-// Package sample has instances and operations for tests. It also lists all fields of instances and policies, so that
-// tests can name each place that a new field is missing from.
+// Package sample provides sample instances and operations for tests. It also enumerates the fields
+// of instances and policies, so that tests can report every place that does not yet handle a new
+// field.
 package sample
 
 import (

@@ -1,5 +1,6 @@
-// Package simnet is a network in memory for clusters that run in the virtual time of [testing/synctest]. It delays,
-// loses and cuts traffic. Everything in it can be used concurrently.
+// Package simnet simulates a network for clusters that run in the virtual time of
+// [testing/synctest]. It can delay and drop traffic and partition the network. All of its types are
+// safe for concurrent use.
 package simnet
 
 import (

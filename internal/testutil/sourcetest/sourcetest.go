@@ -1,4 +1,4 @@
-// Package sourcetest has sources of instances for tests.
+// Package sourcetest provides fake instance sources for tests.
 package sourcetest
 
 import (

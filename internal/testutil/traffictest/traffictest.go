@@ -1,4 +1,5 @@
-// Package traffictest shows tests what a caller would report to the registry.
+// Package traffictest lets tests inspect the traffic reports that a caller would send to the
+// registry.
 package traffictest
 
 import (

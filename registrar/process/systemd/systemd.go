@@ -1,4 +1,4 @@
-// Package systemd tells systemd when a process is ready, and why it is not.
+// Package systemd reports a process's readiness and status to systemd using the sd_notify protocol.
 package systemd
 
 import (
@@ -34,7 +34,9 @@ func Report(ctx context.Context, ready func() error, send func(message string) e
 			return
 		}
 		if err := send(message); err != nil {
-			warnOnce.Do(func() { log.Warn("can't report the status to systemd: check NOTIFY_SOCKET", "error", err) })
+			warnOnce.Do(func() {
+				log.Warn("failed to report status to systemd", "error", err, "hint", "check NOTIFY_SOCKET")
+			})
 			return
 		}
 		delivered = message

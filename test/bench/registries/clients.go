@@ -155,7 +155,7 @@ func (f *fleet) elections() (count int, _ error) {
 		if err != nil {
 			return 0, err
 		}
-		count += bytes.Count(text, []byte("this node is the leader"))
+		count += bytes.Count(text, []byte("acquired leadership"))
 	}
 	return count, nil
 }

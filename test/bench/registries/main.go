@@ -1,10 +1,11 @@
-// Registries compares Muster with etcd, Consul and the floor that Raft and net/http set. With -growth, it measures how
-// Muster's costs grow with the number of instances and of read replicas. With -clients, it starts thousands of SDK
-// clients. With -consul-api, Muster and Consul get the same calls of Consul's API and DNS. It needs Linux, and runs in
-// the root of the repository.
+// Registries benchmarks Muster against etcd, Consul and the lower bound set by Raft and net/http.
+// With -growth, it measures how Muster scales with the number of instances and read replicas. With
+// -clients, it starts thousands of SDK clients. With -consul-api, it sends the same Consul API
+// requests and DNS queries to Muster and Consul. It requires Linux and must be run from the
+// repository root.
 //
-// make bench-registries, make bench-growth, make bench-clients and scripts/long.sh consul build the binaries and run
-// it. The templates describe the methods.
+// To build the binaries and run it, use `make bench-registries`, `make bench-growth`, `make
+// bench-clients` or `scripts/long.sh consul`. The report templates describe the methodology.
 package main
 
 import (

@@ -1,8 +1,8 @@
-// Payments is the application that the tests of the release guide deploy. It knows nothing of Muster.
+// Payments is the sample application deployed by the release guide tests. It is unaware of Muster.
 //
-// The file "release" beside the executable has its version and its behavior, such as "2.4 slow". The behaviors are
-// good, failing, slow, crashing and exiting. It listens at the port in the variable PORT, or at 8000, and responds
-// with its version and an ID of the process.
+// It reads its version and behavior, such as "2.4 slow", from a file named "release" next to the
+// executable. The behaviors are good, failing, slow, crashing and exiting. It listens on $PORT
+// (8000 by default) and responds with its version and an ID that identifies the process.
 package main
 
 import (

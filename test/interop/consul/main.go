@@ -1,5 +1,5 @@
-// Command consul stands in for Consul's binary in the tests of Consul's Go client. It runs muster from PATH, and
-// passes requests and responses on unchanged.
+// Command consul stands in for the Consul binary in the test suite of Consul's Go client. It runs
+// the muster binary found in PATH and forwards requests and responses unchanged.
 package main
 
 import (

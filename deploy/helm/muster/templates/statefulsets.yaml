@@ -2,11 +2,11 @@
 {{- $scheme := include "muster.scheme" . | upper }}
 {{- $tls := .Values.tls }}
 {{- if and (not $tls.secretName) (not .Values.insecure) }}
-  {{- fail (print "Muster needs certificates. Make them with 'muster tls init', put them into a Secret, and set tls.secretName; "
-    "docs/guides/kubernetes.md has the commands. To run without TLS and tokens, set insecure=true.") }}
+  {{- fail (print "Muster requires TLS certificates. Create them with 'muster tls init', store them in a Secret, and set tls.secretName; "
+    "see docs/guides/kubernetes.md. To run without TLS or tokens, set insecure=true.") }}
 {{- end }}
 {{- if and $tls.secretName .Values.insecure }}
-  {{- fail "tls.secretName and insecure=true exclude each other. Remove one of them." }}
+  {{- fail "tls.secretName and insecure=true are mutually exclusive. Remove one of them." }}
 {{- end }}
 
 {{- range $role, $count := dict "voter" .Values.voters "replica" .Values.readReplicas }}

@@ -8,7 +8,7 @@
 {{- $selector := dict "app.kubernetes.io/name" "muster-sync" "app.kubernetes.io/instance" .Release.Name }}
 {{- $labels := merge (dict) $selector (include "muster.labels" . | fromYaml) }}
 {{- if and $secure (not $sync.tokenSecretName) }}
-  {{- fail "The sync needs a token for Muster. Set sync.tokenSecretName; docs/guides/kubernetes.md has the commands." }}
+  {{- fail "The sync requires a Muster token. Set sync.tokenSecretName; see docs/guides/kubernetes.md." }}
 {{- end }}
 apiVersion: v1
 kind: ServiceAccount

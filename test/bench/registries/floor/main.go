@@ -1,5 +1,8 @@
-// Floor shows the least that a write costs with net/http, hashicorp/raft and raft-boltdb. It parses nothing, keeps no
-// state and forwards nothing. Bodies that arrive together share a log entry.
+// Floor measures the minimum cost of a write with net/http, hashicorp/raft and raft-boltdb. It does
+// no parsing or forwarding and keeps no state. Requests that arrive together are batched into one
+// log entry.
+//
+// Usage:
 //
 //	floor DIR OWN_HOST HOST...
 package main
