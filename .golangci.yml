@@ -96,6 +96,7 @@ linters:
         - name: waitgroup-by-value
     sloglint:
       no-mixed-args: true
+      static-msg: true # details belong in attributes
       key-naming-case: snake
     staticcheck:
       checks:

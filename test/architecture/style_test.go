@@ -7,6 +7,7 @@ import (
 	"go/types"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"testing"
 
@@ -18,7 +19,10 @@ const (
 	mixedOperators = "put && in parentheses where it is mixed with ||, or give it a name"
 	severalFields  = "assign one field in each statement"
 	chainedErrors  = "cmp.Or evaluates all its arguments, so it must not chain errors; check each with an if"
+	flagInLibrary  = "only a command may name a flag; return an error that it can recognize, or name the setting"
 )
+
+var commandLineFlag = regexp.MustCompile(`(^|[^\w-])--[a-z%]`)
 
 func TestCodeIsPlain(t *testing.T) {
 	for _, problem := range styleProblems(t, root) {
@@ -43,7 +47,7 @@ func styleProblems(t *testing.T, dir string) (problems []string) {
 		}
 		for _, file := range p.Syntax {
 			for node := range ast.Preorder(file) {
-				if rule := brokenRule(node, p.TypesInfo); rule != "" {
+				if rule := brokenRule(node, p); rule != "" {
 					at := p.Fset.Position(node.Pos())
 					problems = append(problems, fmt.Sprintf("%s:%d: %s", at.Filename, at.Line, rule))
 				}
@@ -54,8 +58,13 @@ func styleProblems(t *testing.T, dir string) (problems []string) {
 }
 
 // brokenRule returns the rule that a node breaks, or "".
-func brokenRule(node ast.Node, info *types.Info) string {
+func brokenRule(node ast.Node, p *packages.Package) string {
 	switch node := node.(type) {
+	case *ast.BasicLit:
+		isCommand := p.Name == "main" || within(p.PkgPath, module+"/cmd")
+		if !isCommand && commandLineFlag.MatchString(node.Value) {
+			return flagInLibrary
+		}
 	case *ast.BinaryExpr:
 		hasAnd := isAnd(node.X) || isAnd(node.Y)
 		if node.Op == token.LOR && hasAnd {
@@ -66,7 +75,7 @@ func brokenRule(node ast.Node, info *types.Info) string {
 			return severalFields
 		}
 	case *ast.CallExpr:
-		if types.ExprString(node.Fun) == "cmp.Or" && isError(info.TypeOf(node)) {
+		if types.ExprString(node.Fun) == "cmp.Or" && isError(p.TypesInfo.TypeOf(node)) {
 			return chainedErrors
 		}
 	}
@@ -102,10 +111,12 @@ func f(p struct{ x, y int }, a, b bool, err error) {
 	_ = a || a && b
 	p.x, p.y = 1, 2
 	_ = cmp.Or(err, err)
+	_ = "set --join"
 
 	_ = a || (a && b)
 	p.x, p.y = p.y, p.x
 	_ = cmp.Or(p.x, 1)
+	_ = "host--name"
 }
 `
 	dir, err := filepath.EvalSymlinks(t.TempDir())
@@ -118,7 +129,12 @@ func f(p struct{ x, y int }, a, b bool, err error) {
 		}
 	}
 	file := filepath.Join(dir, "p.go")
-	want := []string{file + ":6: " + mixedOperators, file + ":7: " + severalFields, file + ":8: " + chainedErrors}
+	want := []string{
+		file + ":6: " + mixedOperators,
+		file + ":7: " + severalFields,
+		file + ":8: " + chainedErrors,
+		file + ":9: " + flagInLibrary,
+	}
 	if got := styleProblems(t, dir); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
