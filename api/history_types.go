@@ -13,9 +13,9 @@ type History struct {
 
 // TransitionList is the response to GET /v1/transitions.
 type TransitionList struct {
-	Index       uint64       `json:"index"`          // of the whole state
-	Transitions []Transition `json:"transitions"`    // newest first
-	More        bool         `json:"more,omitempty"` // older transitions match too, but exceed [ParamLimit]
+	Index       uint64       `json:"index"`               // of the whole state
+	Transitions []Transition `json:"transitions"`         // newest first
+	Truncated   bool         `json:"truncated,omitempty"` // older transitions match too, but exceed [ParamLimit]
 
 	// CompleteSince is when the history begins, because older transitions were removed.
 	// It is nil if nothing is missing.
@@ -76,7 +76,7 @@ type InstanceChange struct {
 	Address string `json:"address"`
 	From    string `json:"from"`
 	To      string `json:"to"`
-	Rule    string `json:"rule"` // the reason code, such as "registered" or "lease_expired"
+	Cause   string `json:"cause"` // a code such as "registered" or "lease_expired"
 
 	// These fields belong to registrations. Changes also belongs to restores.
 	NewProcess bool          `json:"new_process,omitempty"` // the previous process has not deregistered
@@ -94,7 +94,7 @@ type InstanceChange struct {
 	Reason string `json:"reason,omitempty"` // as the client has given it, shortened
 	Host   string `json:"host,omitempty"`   // if it is the maintenance of a host
 
-	Exit *Exit `json:"exit,omitempty"` // with the rules "exited" and "start_failed"
+	Exit *Exit `json:"exit,omitempty"` // with the causes "exited" and "start_failed"
 }
 
 // Exit says how a process has ended. A crash loop has one transition, which each exit replaces.
@@ -179,8 +179,8 @@ type HistoryEventList struct {
 	Counts  map[HistoryKind]int `json:"counts"`
 	Summary string              `json:"summary"`
 
-	Events []HistoryEvent `json:"events"`         // by Time, newest first
-	More   bool           `json:"more,omitempty"` // older events match too, but exceed [ParamLimit]
+	Events    []HistoryEvent `json:"events"`              // by Time, newest first
+	Truncated bool           `json:"truncated,omitempty"` // older events match too, but exceed [ParamLimit]
 
 	// CompleteSince is like [TransitionList.CompleteSince].
 	CompleteSince *time.Time `json:"complete_since,omitempty"`
@@ -205,8 +205,8 @@ type HistoryEvent struct {
 	// registry has decided it, or if the clients differ.
 	By string `json:"by,omitempty"`
 
-	Transitions     []Transition `json:"transitions"`                // the first ten, oldest first
-	MoreTransitions int          `json:"more_transitions,omitempty"` // how many are left out
+	Transitions        []Transition `json:"transitions"`                   // the first ten, oldest first
+	OmittedTransitions int          `json:"omitted_transitions,omitempty"` // how many are left out
 }
 
 // HistoryKind classifies a [HistoryEvent].

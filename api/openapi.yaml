@@ -111,7 +111,7 @@ paths:
         Like `PUT /v1/services/{service}/instances/{id}`, but the ID is optional and is given in the body. Permission: `write` on the
         service, and `checks` for checks other than those of type `ttl`.
       parameters:
-        - $ref: '#/components/parameters/again'
+        - $ref: '#/components/parameters/reregister'
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/If-None-Match'
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -159,7 +159,7 @@ paths:
         report sent with a `registration_id` is also cleared when the instance is registered with a different one. Permission: `write` on
         the service, and `checks` for checks other than those of type `ttl`.
       parameters:
-        - $ref: '#/components/parameters/again'
+        - $ref: '#/components/parameters/reregister'
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/If-None-Match'
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -373,7 +373,7 @@ paths:
         content: {application/json: {schema: {$ref: '#/components/schemas/HeartbeatRequest'}}}
       responses:
         '200':
-          description: Register the instances in `missing` and `differs` again.
+          description: Register the instances in `missing` and `mismatched` again.
           headers: *headers
           content: {application/json: {schema: {$ref: '#/components/schemas/HeartbeatResponse'}}}
         default: {$ref: '#/components/responses/Problem'}
@@ -385,7 +385,7 @@ paths:
       summary: Apply a batch of operations atomically
       description: 'Permission: each operation requires the same permission as its own route.'
       parameters:
-        - $ref: '#/components/parameters/again'
+        - $ref: '#/components/parameters/reregister'
         - $ref: '#/components/parameters/Idempotency-Key'
         - $ref: '#/components/parameters/Muster-Cluster'
       requestBody:
@@ -491,7 +491,7 @@ paths:
           in: query
           description: Resume after the event with this ID. Also send the `cluster` that the ID came from.
           schema: {$ref: '#/components/schemas/Index'}
-        - name: join
+        - name: new_service
           in: query
           description: >-
             Additional services to watch. Each begins with a snapshot, even when the watch is resumed. They count toward the limit for
@@ -1416,8 +1416,8 @@ components:
         different clusters cannot be compared.
       schema: {type: string}
 
-    again:
-      name: again
+    reregister:
+      name: reregister
       in: query
       description: >-
         Indicates that this process has registered before. The request fails with `superseded` instead of taking over another process's
@@ -1551,7 +1551,7 @@ components:
           enum: [not_applied, unknown]
           description: Set only for writes. Indicates [whether a retry is safe](api-concepts.md#errors).
         position: {type: integer, description: 'The position of the failed operation, heartbeat or watched service, from 0.'}
-        needs: {type: string, description: The permission that the caller is missing., examples: [read on service payments]}
+        missing_permission: {type: string, description: The permission that the caller is missing., examples: [read on service payments]}
     ErrorCode:
       type: string
       description: See [Errors](api-concepts.md#errors) for the status and meaning of each code.
@@ -1936,11 +1936,11 @@ components:
             The part of `successes_elsewhere` on instances of other versions. If this field is omitted, incidents do not identify a version.
     HeartbeatResponse:
       type: object
-      required: [renewed, missing, differs]
+      required: [renewed, missing, mismatched]
       properties:
         renewed: {type: integer, description: 'How many instances were renewed, including those without a lease.'}
         missing: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: Not registered.}
-        differs: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Renewed, but stored with a different digest.'}
+        mismatched: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Renewed, but stored with a different digest.'}
         conflict: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Not renewed, because a newer process has registered them.'}
         next_report: {$ref: '#/components/schemas/Duration', description: When to report calls again.}
 
@@ -2086,8 +2086,8 @@ components:
           $ref: '#/components/schemas/Duration'
           description: How long both the canary and the baseline have had a healthy instance. Advances every 5 s.
         duration: {$ref: '#/components/schemas/Duration', description: The rollout ends when `elapsed` reaches this duration.}
-        canary: {$ref: '#/components/schemas/RolloutFigures'}
-        baseline: {$ref: '#/components/schemas/RolloutFigures'}
+        canary: {$ref: '#/components/schemas/RolloutStats'}
+        baseline: {$ref: '#/components/schemas/RolloutStats'}
     RolloutReason:
       type: object
       description: |
@@ -2117,10 +2117,10 @@ components:
           type: string
           enum: [passed, manual, already_running, no_baseline, baseline_unhealthy, baseline_failing, no_traffic,
             failures, client_errors, most_failed, slow_median, slow_p90, crashes, unhealthy, aborted, superseded]
-        canary: {$ref: '#/components/schemas/RolloutFigures', description: Absent if all of its values are 0.}
-        baseline: {$ref: '#/components/schemas/RolloutFigures', description: Absent if all of its values are 0.}
+        canary: {$ref: '#/components/schemas/RolloutStats', description: Absent if all of its values are 0.}
+        baseline: {$ref: '#/components/schemas/RolloutStats', description: Absent if all of its values are 0.}
         superseded_by: {type: string, description: The newer version.}
-    RolloutFigures:
+    RolloutStats:
       type: object
       description: The canary or the baseline during a rollout. Only the first try of each call counts.
       required: [calls, successful, failed, stalled, client_errors, crashes, median, p90]
@@ -2334,7 +2334,7 @@ components:
           additionalProperties: {type: integer}
         summary: {type: string, description: 'A human-readable form of the counts, such as `1 incident and 2 crashes`. Empty if there are none.'}
         events: {type: array, items: {$ref: '#/components/schemas/HistoryEvent'}}
-        more: {type: boolean, description: 'Older events match too, but exceed the limit.'}
+        truncated: {type: boolean, description: 'Older events match too, but exceed the limit.'}
         complete_since: {$ref: '#/components/schemas/Time', description: Events before this time may be missing. Absent if the history is complete from `since` onward.}
     HistoryEvent:
       type: object
@@ -2353,7 +2353,7 @@ components:
         ongoing: {type: boolean, description: 'An incident is still open, or the service is still served from another site.'}
         by: {type: string, description: 'A short name for the client. Absent if the registry made the change, or if several clients were involved.'}
         transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}, description: 'The first ten, oldest first.'}
-        more_transitions: {type: integer, description: The number of omitted transitions.}
+        omitted_transitions: {type: integer, description: The number of omitted transitions.}
     Incident:
       type: object
       description: A period during which [calls to a service were failing](history.md#incidents). It does not identify callers.
@@ -2375,7 +2375,7 @@ components:
       properties:
         index: {$ref: '#/components/schemas/Index'}
         transitions: {type: array, items: {$ref: '#/components/schemas/Transition'}}
-        more: {type: boolean, description: 'Older transitions match too, but exceed the limit.'}
+        truncated: {type: boolean, description: 'Older transitions match too, but exceed the limit.'}
         complete_since:
           $ref: '#/components/schemas/Time'
           description: >-
@@ -2426,7 +2426,7 @@ components:
         the lease of an unhealthy instance has expired, or if a process has exited without ever being registered. In that last case they
         are `absent`, or the condition of an instance that another process has registered with the same ID.
 
-        | `rule` | meaning | further fields |
+        | `cause` | meaning | further fields |
         | --- | --- | --- |
         | `registered` | a client registered it | `new_process`, `new_version`, `changes` |
         | `deregistered` | a client deregistered it | |
@@ -2443,14 +2443,14 @@ components:
         | `check_not_run` | the check could not run, for example because its address is forbidden | `check`, `output`, `seen_by` |
         | `host` | a check of its [host](consul.md#both-apis) has changed | `check` |
         | `restored` | an operator restored a backup | `changes` |
-      required: [id, address, from, to, rule]
+      required: [id, address, from, to, cause]
       properties:
         id: {$ref: '#/components/schemas/Name'}
         version: {type: string, description: 'Its `metadata.version`, shortened.'}
         address: {type: string}
         from: {$ref: '#/components/schemas/Condition'}
         to: {$ref: '#/components/schemas/Condition'}
-        rule:
+        cause:
           type: string
           enum: [registered, deregistered, reported, maintenance, lease_expired, lease_revived, lease_reaped, check_passed, check_failed,
             check_silent, check_not_run, restored, host, exited, start_failed]

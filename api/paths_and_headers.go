@@ -150,7 +150,7 @@ const (
 	ParamWindow      = "window"      // of calls: the time before now that the figures cover
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services
-	ParamJoin        = "join"        // of a watch: like [ParamService], but it begins with a snapshot despite an index
+	ParamNewService  = "new_service" // of a watch: like [ParamService], but it begins with a snapshot despite an index
 	ParamChecksum    = "checksum"    // of a watch: the first events end with a [Bookmark] that has a checksum
 	ParamAck         = "ack"         // of a watch: the name under which the client acknowledges events
 	ParamTransitions = "transitions" // of a watch: also send [EventTransitions]
@@ -170,9 +170,9 @@ const (
 	ParamExitSignal     = "exit_signal"     // of a deregistration: this signal has terminated the process
 	ParamWithoutLeader  = "without_leader"  // of the readiness: a node stays ready while it finds no leader
 
-	// ParamAgain of a registration or a batch says that the process has registered the instances
+	// ParamReregister of a registration or a batch says that the process has registered the instances
 	// before.
-	ParamAgain = "again"
+	ParamReregister = "reregister"
 )
 
 // Linearizable is the only value of [ParamConsistency].

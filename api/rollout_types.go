@@ -71,6 +71,6 @@ type RolloutProgress struct {
 	Elapsed  registry.Duration `json:"elapsed"`
 	Duration registry.Duration `json:"duration"`
 
-	Canary   registry.RolloutFigures `json:"canary"`
-	Baseline registry.RolloutFigures `json:"baseline"`
+	Canary   registry.RolloutStats `json:"canary"`
+	Baseline registry.RolloutStats `json:"baseline"`
 }

@@ -62,7 +62,7 @@ type PermissionError struct {
 // Error names the caller and the missing permission.
 func (e *PermissionError) Error() string {
 	return fmt.Sprintf("%v: %s is missing a required permission: %s",
-		ErrForbidden, e.Identity, e.Permission.WithAdvice(e.Service))
+		ErrForbidden, e.Identity, e.Permission.DescribeWithHint(e.Service))
 }
 
 // Unwrap returns [ErrForbidden].

@@ -147,9 +147,9 @@ type Heartbeat struct {
 // HeartbeatResponse is the response to a [HeartbeatRequest].
 // The lists are in the order of the request.
 type HeartbeatResponse struct {
-	Renewed int            `json:"renewed"` // number of registered instances, including those in Differs
-	Missing []InstanceName `json:"missing"` // not registered
-	Differs []InstanceName `json:"differs"` // registered with another document than the digest's
+	Renewed    int            `json:"renewed"`    // number of registered instances, including those in Differs
+	Missing    []InstanceName `json:"missing"`    // not registered
+	Mismatched []InstanceName `json:"mismatched"` // registered with another document than the digest's
 
 	Conflict []InstanceName `json:"conflict,omitempty"` // registered by a newer process, and not renewed
 

@@ -44,8 +44,8 @@ func (p Permission) On(service string) string {
 	}
 }
 
-// WithAdvice is like [Permission.On], but also explains how to obtain the permission.
-func (p Permission) WithAdvice(service string) string {
+// DescribeWithHint is like [Permission.On], but also explains how to obtain the permission.
+func (p Permission) DescribeWithHint(service string) string {
 	const advice = "create a token that has it with 'muster token create'"
 	if p == Operator {
 		return p.On(service) + "; use an operator certificate, or " + advice

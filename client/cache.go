@@ -40,7 +40,7 @@ type cache struct {
 	reviewDue chan struct{} // the stream may have to be opened again
 	unsaved   chan struct{} // the cache file is outdated
 	ackReady  chan struct{} // there may be something to acknowledge
-	doubted   chan struct{} // a service may wait for [Client.Revalidate]
+	suspected chan struct{} // a service may wait for [Client.Revalidate]
 
 	mu          sync.Mutex
 	services    map[string]*cachedService
@@ -73,15 +73,15 @@ const (
 )
 
 type cachedService struct {
-	name       string
-	state      serviceState
-	data       *serviceData // nil if unknown
-	verifiedAt time.Time    // when data was last known to be current
-	required   uint64       // index of a change that the client knows of, but data lacks; 0 if none
-	exclusion  exclusion    // zero unless the service is excluded
-	watchers   map[*watcher]struct{}
-	lastUsed   time.Time
-	doubtedAt  time.Time // since when it waits for [Client.Revalidate]; zero if it does not
+	name        string
+	state       serviceState
+	data        *serviceData // nil if unknown
+	verifiedAt  time.Time    // when data was last known to be current
+	required    uint64       // index of a change that the client knows of, but data lacks; 0 if none
+	exclusion   exclusion    // zero unless the service is excluded
+	watchers    map[*watcher]struct{}
+	lastUsed    time.Time
+	suspectedAt time.Time // since when it waits for [Client.Revalidate]; zero if it does not
 }
 
 func newCache(linger time.Duration, logger *slog.Logger) *cache {
@@ -91,7 +91,7 @@ func newCache(linger time.Duration, logger *slog.Logger) *cache {
 		reviewDue:   make(chan struct{}, 1),
 		unsaved:     make(chan struct{}, 1),
 		ackReady:    make(chan struct{}, 1),
-		doubted:     make(chan struct{}, 1),
+		suspected:   make(chan struct{}, 1),
 		services:    map[string]*cachedService{},
 		delayedAcks: map[*uint64]struct{}{},
 	}
@@ -130,13 +130,14 @@ func (c *cache) get(service string) *serviceData {
 	return s.readable()
 }
 
-// use returns a service, and lets it join the stream if it was unused. The error is [ErrTooMany].
-// The caller must hold c.mu.
+// use returns a service, and lets it join the stream if it was unused. The error is
+// [ErrTooManyServices]. The caller must hold c.mu.
 func (c *cache) use(service string) (*cachedService, error) {
 	s := c.services[service]
 	if s == nil {
 		if len(c.services) >= maxServices && !c.evict() {
-			return nil, fmt.Errorf("%w: cannot watch %q because the limit is %d", ErrTooMany, service, maxServices)
+			return nil, fmt.Errorf("%w: cannot watch %q because the limit is %d",
+				ErrTooManyServices, service, maxServices)
 		}
 		s = newCachedService(service)
 		c.services[service] = s
@@ -165,7 +166,7 @@ func (c *cache) stopWaiting(s *cachedService) {
 		if s.state == joining {
 			s.state = overdue
 			s.wakeWatchers()
-			c.markOutdated(fmt.Errorf("no node returned service %q within %s", s.name, joinTimeout))
+			c.markStale(fmt.Errorf("no node returned service %q within %s", s.name, joinTimeout))
 		}
 	})
 }

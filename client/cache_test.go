@@ -179,8 +179,8 @@ func (o *observed) watch(ctx context.Context, service string) {
 	last := uint64(0)
 	for s, err := range o.c.Watch(ctx, service) {
 		switch {
-		case errors.Is(err, ErrNewHistory):
-			o.wrong = append(o.wrong, fmt.Errorf("%s: unexpected ErrNewHistory", service))
+		case errors.Is(err, ErrClusterReset):
+			o.wrong = append(o.wrong, fmt.Errorf("%s: unexpected ErrClusterReset", service))
 		case err == nil && s.Index < last:
 			o.wrong = append(o.wrong, fmt.Errorf("%s went back from %d to %d", service, last, s.Index))
 		case err == nil:

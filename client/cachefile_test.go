@@ -57,8 +57,8 @@ func TestCacheFileServesReadsWhileNoNodeResponds(t *testing.T) {
 				t.Errorf("first element: %+v, %v, want one instance", s, err)
 			}
 			if told == 2 {
-				if !errors.Is(err, ErrLost) {
-					t.Errorf("second element: %+v, %v, want %v", s, err, ErrLost)
+				if !errors.Is(err, ErrUnreachable) {
+					t.Errorf("second element: %+v, %v, want %v", s, err, ErrUnreachable)
 				}
 				break
 			}

@@ -43,17 +43,17 @@ var (
 	// error names the permission.
 	ErrForbidden = api.ErrForbidden
 
-	// ErrLost is yielded by a watch when no node is responding, which means that the last snapshot
-	// may be stale. The watch keeps running.
-	ErrLost = errors.New("client: no node is responding")
+	// ErrUnreachable is yielded by a watch when no node is responding, which means that the last
+	// snapshot may be stale. The watch keeps running.
+	ErrUnreachable = errors.New("client: no node is responding")
 
-	// ErrNewHistory is yielded by a watch when the cluster was restored from older data or replaced
+	// ErrClusterReset is yielded by a watch when the cluster was restored from older data or replaced
 	// by another cluster. The next snapshot may be older than the previous one.
-	ErrNewHistory = errors.New("client: cluster was restored from older data or replaced")
+	ErrClusterReset = errors.New("client: cluster was restored from older data or replaced")
 
-	// ErrTooMany is returned when the client is already watching the maximum number of services
-	// that one stream can carry.
-	ErrTooMany = errors.New("client: too many watched services")
+	// ErrTooManyServices is returned when the client is already watching the maximum number of
+	// services that one stream can carry.
+	ErrTooManyServices = errors.New("client: too many watched services")
 
 	// ErrTooLarge indicates that the instances of a service exceed the client's size limit, which
 	// is 64 MiB for a watch. The client retries that service every 30 seconds. Other services are
@@ -108,7 +108,7 @@ func New(config Config) (*Client, error) {
 	}
 	command := apiclient.CommandOf(&config)
 	calls, err := apiclient.NewWith(apiclient.Options{
-		Addresses: config.Addrs, Scatter: !config.InOrder, Session: true,
+		Addresses: config.Addrs, ShuffleNodes: !config.InOrder, Session: true,
 		Timeout: config.Timeout, TLS: config.TLSConfig, Transport: config.Transport, Logger: config.Logger,
 		NoOutageLog: command.PrintsRegistrationState,
 		Credentials: apiclient.Credentials{

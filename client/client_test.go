@@ -151,8 +151,8 @@ func TestTooManyServices(t *testing.T) {
 		}
 		c.cache.mu.Unlock()
 		for _, err := range watchUntilBreak(t, c, "payments") {
-			if !errors.Is(err, ErrTooMany) {
-				t.Errorf("got %v, want %v", err, ErrTooMany)
+			if !errors.Is(err, ErrTooManyServices) {
+				t.Errorf("got %v, want %v", err, ErrTooManyServices)
 			}
 		}
 		if found, err := c.Discover(limited(t), "payments"); err != nil || len(found) != 1 {

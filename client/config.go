@@ -66,9 +66,9 @@ type Config struct {
 	// memory.
 	IdentityDir string
 
-	// RefusePlain makes [Client.Listener] reject plaintext connections even when the access rules
+	// RejectPlaintext makes [Client.Listener] reject plaintext connections even when the access rules
 	// are not enforced. It requires Identity to be set.
-	RefusePlain bool
+	RejectPlaintext bool
 
 	// Name identifies this client in the result of a drain if the client fails to acknowledge the
 	// deregistration. It must be at most 128 bytes long. The default is built from the host name,
@@ -152,7 +152,7 @@ func (c Config) validate() error {
 	if c.Caller != "" && !registry.ValidName(c.Caller) {
 		fail("invalid Caller %q: must be a valid service name, such as web-shop", c.Caller)
 	}
-	needsIdentity := c.IdentityDir != "" || c.RefusePlain
+	needsIdentity := c.IdentityDir != "" || c.RejectPlaintext
 	if c.Identity != "" || needsIdentity {
 		if err := registry.ValidateIdentity("Identity", registry.FoldName(c.Identity)); err != nil {
 			fail("%w", err)

@@ -167,7 +167,7 @@ func TestDeadlineMatchesDeadlineExceeded(t *testing.T) {
 	for state, handler := range faults {
 		for name, call := range everyCall {
 			if name == "Watch" {
-				continue // It yields ErrLost, and continues.
+				continue // It yields ErrUnreachable, and continues.
 			}
 			withThreeNodes(t, func(t *testing.T, cluster *testCluster, c *Client, r *Registration) {
 				for _, n := range cluster.nodes {

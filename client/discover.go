@@ -51,7 +51,7 @@ func (c *Client) discoverSlowly(ctx context.Context, service string) (_ []regist
 	defer cancel()
 
 	data, err := c.awaitData(ctx, service)
-	if errors.Is(err, ErrTooMany) || errors.Is(err, ErrLost) {
+	if errors.Is(err, ErrTooManyServices) || errors.Is(err, ErrUnreachable) {
 		var instances []registry.Instance
 		instances, err = c.askNode(ctx, service, apiclient.Query{Status: registry.StatusAny})
 		data = newServiceData(service, 0, instances, receivedPolicy{})

@@ -281,7 +281,7 @@ func TestNewWatchIsNotOlderThanEarlierReads(t *testing.T) {
 		)
 		time.AfterFunc(5*time.Second, func() { lags.member.Resume() })
 		for s, err := range watchUntilBreak(t, c, "payments") {
-			if errors.Is(err, ErrLost) {
+			if errors.Is(err, ErrUnreachable) {
 				continue // until the node has caught up
 			}
 			if err != nil || len(s.Instances) != 2 {

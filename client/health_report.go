@@ -72,8 +72,8 @@ func (o *owner) writeReport(ctx context.Context) error {
 	case isSuperseded(err):
 		o.markSuperseded()
 	case isNotFound(err):
-		o.markLost(ErrForgotten)
-		return ErrForgotten // It is no refusal: the next try registers the instance first.
+		o.markLost(ErrNotRegistered)
+		return ErrNotRegistered // It is no refusal: the next try registers the instance first.
 	case isRefused(err):
 		o.keys.report = ""
 		o.group.logger.Warn("registry rejected health report", "service", o.name.Service, "id", o.name.ID, "error", err)

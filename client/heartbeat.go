@@ -49,7 +49,7 @@ type lease struct {
 	heartbeat api.Heartbeat
 	ttl       time.Duration
 
-	// results has the result of the latest heartbeat: nil, [ErrForgotten], [ErrReplaced],
+	// results has the result of the latest heartbeat: nil, [ErrNotRegistered], [ErrOverwritten],
 	// [registry.ErrSuperseded], or why the heartbeat has failed.
 	results chan error
 }
@@ -181,10 +181,10 @@ func failLeases(leases []*lease, err error, isAffected func(*lease) bool) (other
 func deliverResponse(leases []*lease, response api.HeartbeatResponse) {
 	results := map[api.InstanceName]error{}
 	for _, name := range response.Missing {
-		results[name] = ErrForgotten
+		results[name] = ErrNotRegistered
 	}
-	for _, name := range response.Differs {
-		results[name] = ErrReplaced
+	for _, name := range response.Mismatched {
+		results[name] = ErrOverwritten
 	}
 	for _, name := range response.Conflict {
 		results[name] = registry.ErrSuperseded

@@ -61,7 +61,7 @@ type hold struct {
 }
 
 // update takes the result of a read. problem is why callers can't use the instance, or nil.
-func (h *hold) update(facts readinessFacts, problem error) {
+func (h *hold) update(facts readinessState, problem error) {
 	r := facts.rollout
 	lacksBaseline := r != nil && r.State == registry.RolloutRolledBack && r.BaselineHealthy == 0
 	if !lacksBaseline {

@@ -21,8 +21,8 @@ const rulesRetryDelay = 10 * time.Second
 // the returned listener closes l. If the client has no identity, Listener returns l unchanged.
 //
 // The listener also accepts plaintext connections, unless the rules are enforced or
-// [Config.RefusePlain] is set. It distinguishes the two by the first byte that the caller sends, so
-// plaintext callers cannot reach a server that speaks first or that uses its own TLS.
+// [Config.RejectPlaintext] is set. It distinguishes the two by the first byte that the caller
+// sends, so plaintext callers cannot reach a server that speaks first or that uses its own TLS.
 //
 // The listener accepts no connections until it has both its certificate and the access rules. When
 // the rules change, it closes any connections that are no longer allowed. After [Client.Close], it
@@ -40,9 +40,9 @@ func (c *Client) Listener(l net.Listener) net.Listener {
 		return l
 	}
 	server := mtls.NewServer(id, mtls.ServerConfig{
-		RefusePlain: c.config.RefusePlain,
-		NewCaller:   c.counter.ReportSoon,
-		Logger:      c.config.Logger,
+		RejectPlaintext: c.config.RejectPlaintext,
+		NewCaller:       c.counter.ReportSoon,
+		Logger:          c.config.Logger,
 	})
 	if c.registrations.listener.CompareAndSwap(nil, server) {
 		c.registrations.wakeAll()
@@ -75,7 +75,7 @@ func (c *Client) followRules(ctx context.Context, server *mtls.Server) {
 			switch {
 			case err == nil:
 				server.SetRules(snapshot.Policy.AccessRules())
-			case errors.Is(err, ErrForbidden), errors.Is(err, ErrTooLarge), errors.Is(err, ErrTooMany):
+			case errors.Is(err, ErrForbidden), errors.Is(err, ErrTooLarge), errors.Is(err, ErrTooManyServices):
 				c.config.Logger.ErrorContext(ctx, "failed to watch access rules for listener",
 					"service", c.config.Identity, "error", err)
 			}

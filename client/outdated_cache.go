@@ -13,7 +13,7 @@ import (
 // and grpcresolver add this error to the errors of failed calls.
 //
 // If only this service is affected, the error matches [ErrForbidden] or [ErrTooLarge]. Otherwise it
-// matches [ErrLost], and also [ErrUnauthorized] if the token was rejected.
+// matches [ErrUnreachable], and also [ErrUnauthorized] if the token was rejected.
 func (c *Client) CacheError(service string) error {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -22,43 +22,43 @@ func (c *Client) CacheError(service string) error {
 	case s == nil || s.data == nil:
 		return nil
 	case s.state == excluded:
-		return &outdatedError{service, time.Since(s.verifiedAt), s.exclusion.reason}
+		return &staleCacheError{service, time.Since(s.verifiedAt), s.exclusion.reason}
 	case c.cache.outdated != nil:
-		return &outdatedError{service, time.Since(s.verifiedAt), c.cache.outdated}
+		return &staleCacheError{service, time.Since(s.verifiedAt), c.cache.outdated}
 	case s.state == joining || s.state == overdue:
-		return &outdatedError{service, time.Since(s.verifiedAt), errors.New("waiting for a registry update")}
+		return &staleCacheError{service, time.Since(s.verifiedAt), errors.New("waiting for a registry update")}
 	default:
 		return nil
 	}
 }
 
-type outdatedError struct {
+type staleCacheError struct {
 	service string
 	age     time.Duration
 	reason  error
 }
 
-func (e *outdatedError) Error() string {
+func (e *staleCacheError) Error() string {
 	return fmt.Sprintf("cached instances of %q are %s old and may be stale: %v",
 		e.service, e.age.Round(time.Second), e.reason)
 }
 
 // Is matches only errors of this package. A timeout or a refused connection at a node must not look
 // like one at an instance.
-func (e *outdatedError) Is(target error) bool {
+func (e *staleCacheError) Is(target error) bool {
 	switch target {
 	case ErrUnauthorized, ErrForbidden, ErrTooLarge:
 		return errors.Is(e.reason, target)
 	default:
 		affectsOneService := errors.Is(e.reason, ErrForbidden) || errors.Is(e.reason, ErrTooLarge)
-		return target == ErrLost && !affectsOneService
+		return target == ErrUnreachable && !affectsOneService
 	}
 }
 
 // setUnavailable records that no node serves the stream. Readers then get what the cache holds.
 func (c *cache) setUnavailable(reason error) {
 	c.update(func() {
-		c.markOutdated(reason)
+		c.markStale(reason)
 		c.unavailable = reason
 		for _, s := range c.services {
 			if s.state == joining {
@@ -77,8 +77,8 @@ func (c *cache) markClosed() {
 	c.outdated = ErrClosed
 }
 
-// markOutdated records why the whole cache may be outdated. Call it within [cache.update].
-func (c *cache) markOutdated(reason error) {
+// markStale records why the whole cache may be outdated. Call it within [cache.update].
+func (c *cache) markStale(reason error) {
 	// A node that is down must not hide that the others refuse the token.
 	if !errors.Is(c.outdated, ErrUnauthorized) {
 		c.outdated = reason

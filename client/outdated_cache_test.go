@@ -68,14 +68,14 @@ func TestClientContinuesAtOnceWithARecoveredCluster(t *testing.T) {
 		time.AfterFunc(time.Second, func() { n.join(recovered) })
 		start, newHistory := time.Now(), false
 		for s, err := range watchUntilBreak(t, c, "payments") {
-			newHistory = newHistory || errors.Is(err, ErrNewHistory)
+			newHistory = newHistory || errors.Is(err, ErrClusterReset)
 			if slices.Contains(idsOf(s.Instances), "q1") {
 				break
 			}
 		}
 		time.Sleep(time.Until(start.Add(DefaultTTL)))
 		if !recovered.has("p1") || !newHistory {
-			t.Errorf("within a TTL: registered %v, ErrNewHistory %v, want both", recovered.has("p1"), newHistory)
+			t.Errorf("within a TTL: registered %v, ErrClusterReset %v, want both", recovered.has("p1"), newHistory)
 		}
 	})
 }

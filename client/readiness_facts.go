@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// readinessFacts is what the registry says about an instance that waits for its readiness.
-type readinessFacts struct {
+// readinessState is what the registry says about an instance that waits for its readiness.
+type readinessState struct {
 	instance      *registry.Instance // nil if the registry does not have it
 	lacksIdentity bool               // callers skip the instance, because it lacks the identity that the rules demand
 	hasRollouts   bool               // the instance has a version, and its service has automatic rollouts
@@ -20,7 +20,7 @@ type readinessFacts struct {
 // read reads the instance first, and its rollout afterwards. Both reads are linearizable. The log entry that
 // makes the instance healthy also starts the rollout, so a follower that lags behind can't show the
 // one without the other.
-func (w *readinessWait) read(ctx context.Context, own *registry.Instance) (facts readinessFacts, _ error) {
+func (w *readinessWait) read(ctx context.Context, own *registry.Instance) (facts readinessState, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, readyReadTimeout)
 	defer cancel()
 
@@ -56,10 +56,10 @@ func (w *readinessWait) read(ctx context.Context, own *registry.Instance) (facts
 
 // problem returns why callers can't use the registration own, or nil. Maintenance and a share of 0 are
 // intended, so they are no problem.
-func (f readinessFacts) problem(own *registry.Instance) error {
+func (f readinessState) problem(own *registry.Instance) error {
 	switch {
 	case f.instance == nil:
-		return ErrForgotten
+		return ErrNotRegistered
 	case f.instance.Supersedes(own.RegistrationID):
 		return registry.ErrSuperseded
 	case f.instance.Status == registry.Unknown:

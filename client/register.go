@@ -152,9 +152,9 @@ func (o *owner) writeDocument(ctx context.Context) error {
 
 	call := apiclient.Register(*o.wanted.document)
 	if o.claim.wasRegistered || o.claim.standby {
-		call = apiclient.Again(call)
+		call = apiclient.Reregister(call)
 	}
-	if errors.Is(o.claim.lost, ErrForgotten) {
+	if errors.Is(o.claim.lost, ErrNotRegistered) {
 		// A node has just responded, and all other clients may be registering again, too.
 		call = apiclient.WithoutHedging(call)
 	}

@@ -63,7 +63,7 @@ type claim struct {
 	mayExist      bool  // the registry may have the instance from this process
 	wasRegistered bool  // a registration has succeeded, so later ones must not supersede anybody
 	standby       bool  // not even the first registration may supersede anybody; see [AsStandby]
-	lost          error // [ErrForgotten] or [ErrReplaced], until the next registration succeeds
+	lost          error // [ErrNotRegistered] or [ErrOverwritten], until the next registration succeeds
 }
 
 // run is the goroutine of the owner. It ends when nothing is left to do, or the client is closed.
@@ -205,7 +205,7 @@ func (o *owner) handleHeartbeat(err error) {
 	switch {
 	case isSuperseded(err):
 		o.markSuperseded()
-	case errors.Is(err, ErrForgotten), errors.Is(err, ErrReplaced):
+	case errors.Is(err, ErrNotRegistered), errors.Is(err, ErrOverwritten):
 		o.markLost(err)
 	case err != nil:
 		o.publishFailure(err)

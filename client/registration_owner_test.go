@@ -22,9 +22,9 @@ func TestLostInstanceIsRegisteredAgain(t *testing.T) {
 		}
 		f.remove("payments", "p1")
 		time.Sleep(beat * 12 / 10)
-		if s := r.Status(); !f.has("p1") || s.Reregistered != 1 || !errors.Is(s.Reason, ErrForgotten) ||
+		if s := r.Status(); !f.has("p1") || s.Reregistered != 1 || !errors.Is(s.Reason, ErrNotRegistered) ||
 			s.State != Registered {
-			t.Errorf("got %+v, want Registered again because of ErrForgotten", s)
+			t.Errorf("got %+v, want Registered again because of ErrNotRegistered", s)
 		}
 		wantReport := func() {
 			t.Helper()
@@ -37,8 +37,8 @@ func TestLostInstanceIsRegisteredAgain(t *testing.T) {
 		other.Port, other.Lease = 1, r.Instance().Lease
 		f.write(operation.Register{Instance: other.Normalize()})
 		time.Sleep(beat * 12 / 10)
-		if s := r.Status(); s.Reregistered != 2 || !errors.Is(s.Reason, ErrReplaced) || r.Instance().Port != 8080 {
-			t.Errorf("got %+v, want port 8080 again because of ErrReplaced", s)
+		if s := r.Status(); s.Reregistered != 2 || !errors.Is(s.Reason, ErrOverwritten) || r.Instance().Port != 8080 {
+			t.Errorf("got %+v, want port 8080 again because of ErrOverwritten", s)
 		}
 		wantReport()
 	})

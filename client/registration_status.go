@@ -34,11 +34,11 @@ const (
 
 // These errors explain why the client had to re-register an instance; see [Status.Reason].
 var (
-	// ErrForgotten indicates that the registry no longer had the instance.
-	ErrForgotten = errors.New("instance is no longer registered")
+	// ErrNotRegistered indicates that the registry no longer had the instance.
+	ErrNotRegistered = errors.New("instance is no longer registered")
 
-	// ErrReplaced indicates that the registry held a different definition of the instance.
-	ErrReplaced = errors.New("instance was overwritten by a different registration")
+	// ErrOverwritten indicates that the registry held a different definition of the instance.
+	ErrOverwritten = errors.New("instance was overwritten by a different registration")
 )
 
 // Status describes a [Registration] at a point in time.
@@ -50,7 +50,7 @@ type Status struct {
 	Index         uint64    // index at which the last registration or the deregistration was committed
 	Created       bool      // whether the last registration created the instance rather than updating it
 	Reregistered  int       // number of times the client had to re-register the instance
-	Reason        error     // cause of the last re-registration: [ErrForgotten] or [ErrReplaced]
+	Reason        error     // cause of the last re-registration: [ErrNotRegistered] or [ErrOverwritten]
 }
 
 // Registration represents an instance that the client keeps registered. It is safe for concurrent

@@ -36,17 +36,17 @@ const (
 func (c *Client) Revalidate(service string) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
-	if s := c.cache.services[registry.FoldName(service)]; s != nil && s.doubtedAt.IsZero() {
-		s.doubtedAt = time.Now()
-		concurrent.Notify(c.cache.doubted)
+	if s := c.cache.services[registry.FoldName(service)]; s != nil && s.suspectedAt.IsZero() {
+		s.suspectedAt = time.Now()
+		concurrent.Notify(c.cache.suspected)
 	}
 }
 
 // revalidateOnDemand does the work of [Client.Revalidate] until ctx ends.
 func (c *Client) revalidateOnDemand(ctx context.Context) {
-	for concurrent.Receive(ctx, c.cache.doubted) {
+	for concurrent.Receive(ctx, c.cache.suspected) {
 		lastSuccess := time.Now() // Only an unbroken series of failed checks leads to a backoff.
-		for service := c.cache.nextDoubted(); service != "" && ctx.Err() == nil; service = c.cache.nextDoubted() {
+		for service := c.cache.nextSuspected(); service != "" && ctx.Err() == nil; service = c.cache.nextSuspected() {
 			start := time.Now()
 			if c.checkStream(ctx, service) == nil {
 				lastSuccess = time.Now()
@@ -57,24 +57,25 @@ func (c *Client) revalidateOnDemand(ctx context.Context) {
 	}
 }
 
-// nextDoubted returns the service that has waited longest for its check, or "" if there is none. It
-// drops the doubts that need no check, because the client is already waiting for a new stream.
-func (c *cache) nextDoubted() string {
+// nextSuspected returns the service that has waited longest for its check, or "" if there is
+// none. It drops the doubts that need no check, because the client is already waiting for a new
+// stream.
+func (c *cache) nextSuspected() string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var next *cachedService
 	for _, s := range c.services {
 		if s.state != streamed || c.stream.opening || c.unavailable != nil {
-			s.doubtedAt = time.Time{}
+			s.suspectedAt = time.Time{}
 		}
-		if !s.doubtedAt.IsZero() && (next == nil || s.doubtedAt.Before(next.doubtedAt)) {
+		if !s.suspectedAt.IsZero() && (next == nil || s.suspectedAt.Before(next.suspectedAt)) {
 			next = s
 		}
 	}
 	if next == nil {
 		return ""
 	}
-	next.doubtedAt = time.Time{}
+	next.suspectedAt = time.Time{}
 	return next.name
 }
 

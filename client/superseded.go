@@ -19,7 +19,7 @@ type successor struct {
 // markSuperseded records that a newer process has the instance. From then on, the owner neither
 // sends heartbeats nor deregisters: after a restore, the registry can't tell the two processes apart.
 func (o *owner) markSuperseded() {
-	o.markLost(ErrForgotten) // The owner registers again only when the instance is gone.
+	o.markLost(ErrNotRegistered) // The owner registers again only when the instance is gone.
 	o.claim.mayExist = false
 	o.successor = &successor{}
 	if o.registration.Status().State != Superseded {

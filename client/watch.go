@@ -23,11 +23,11 @@ import (
 //
 // Watch may also yield the following errors, none of which ends the iteration:
 //
-//   - [ErrLost] if no node responds or accepts the token. The last snapshot may be stale. If no
+//   - [ErrUnreachable] if no node responds or accepts the token. The last snapshot may be stale. If no
 //     snapshot has been yielded yet, the watch first yields the cached one, if any.
 //   - [ErrForbidden] if the token is not allowed to read the service.
 //   - [ErrTooLarge] if the service exceeds the client's size limit.
-//   - [ErrNewHistory] if the next snapshot may be older than the previous one.
+//   - [ErrClusterReset] if the next snapshot may be older than the previous one.
 //
 // After [Client.Close], the watch ends with [ErrClosed].
 //
@@ -106,7 +106,7 @@ const (
 	streamUnavailable
 )
 
-// addWatcher starts a watch. The error is [ErrTooMany].
+// addWatcher starts a watch. The error is [ErrTooManyServices].
 func (c *cache) addWatcher(service string) (*watcher, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -149,7 +149,7 @@ func (c *cache) next(w *watcher) (*serviceData, error) {
 		return nil, nil
 	case w.yielded != nil && w.yielded.epoch != data.epoch:
 		w.yielded = nil
-		return nil, fmt.Errorf("%w: service %q", ErrNewHistory, s.name)
+		return nil, fmt.Errorf("%w: service %q", ErrClusterReset, s.name)
 	default:
 		w.required = 0
 		w.yielded = data
@@ -168,7 +168,7 @@ func (c *cache) nextProblem(w *watcher) (err error) {
 		err = w.service.exclusion.reason
 	} else if c.unavailable != nil {
 		problem = streamUnavailable
-		err = fmt.Errorf("%w: %w", ErrLost, c.unavailable)
+		err = fmt.Errorf("%w: %w", ErrUnreachable, c.unavailable)
 	}
 	if problem == w.reported {
 		return nil

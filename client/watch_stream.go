@@ -230,7 +230,7 @@ func (s *stream) handleEvent(raw api.Event) error {
 	s.cache.update(func() {
 		fits = s.cache.apply(w.Request, apiclient.Position{Known: true, Index: *raw.ID, Cluster: w.Cluster}, events)
 		if time.Duration(e.Age) > apiclient.MaxWatchAge {
-			s.cache.markOutdated(fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), e.Age))
+			s.cache.markStale(fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), e.Age))
 		}
 	})
 	if !fits {
@@ -270,7 +270,7 @@ func (s *stream) handleInterruption(ctx context.Context, i apiclient.Interruptio
 			s.checkHistory(ctx)
 		}
 	case errors.Is(i.Err, fault.ErrTimeout): // The stream has been silent for so long that the cache is old already.
-		s.cache.update(func() { s.cache.markOutdated(i.Err) })
+		s.cache.update(func() { s.cache.markStale(i.Err) })
 	}
 	return nil
 }

@@ -36,7 +36,7 @@ func TestWatchAfterRestoreFromOlderData(t *testing.T) {
 		snapshots, fresh := 0, false
 		for s, err := range watchUntilBreak(t, c, "b") {
 			switch {
-			case errors.Is(err, ErrNewHistory):
+			case errors.Is(err, ErrClusterReset):
 				fresh = true
 			case err == nil:
 				if snapshots++; snapshots == 1 {
@@ -73,8 +73,8 @@ func TestWatchNoticesLostWritesBehindAHigherIndex(t *testing.T) {
 			cluster.rewind(1)
 			cluster.put("orders", "o1", registry.Healthy)
 			cluster.put("payments", "p2", registry.Healthy)
-			if s, err, _ := next(); !errors.Is(err, ErrNewHistory) {
-				t.Fatalf("%s: got %v, %v, want %v", name, described(s.Instances), err, ErrNewHistory)
+			if s, err, _ := next(); !errors.Is(err, ErrClusterReset) {
+				t.Fatalf("%s: got %v, %v, want %v", name, described(s.Instances), err, ErrClusterReset)
 			}
 			want := described(valuesOf(slices.Collect(cluster.state().Service("payments").Instances())))
 			if s, err, _ := next(); !slices.Equal(described(s.Instances), want) {
@@ -97,8 +97,8 @@ func TestWatchWaitsForNodesThatAreBehind(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		for _, err := range c.Watch(ctx, "a") {
-			if errors.Is(err, ErrNewHistory) {
-				t.Fatal("unexpected ErrNewHistory")
+			if errors.Is(err, ErrClusterReset) {
+				t.Fatal("unexpected ErrClusterReset")
 			}
 			if told++; told == 1 {
 				ahead.intercept(refuse)
@@ -133,7 +133,7 @@ func TestStreamResetLowersTheIndex(t *testing.T) {
 		})
 		told, fresh := 0, false
 		for s, err := range watchUntilBreak(t, c, "payments") {
-			if errors.Is(err, ErrNewHistory) {
+			if errors.Is(err, ErrClusterReset) {
 				fresh = true
 			}
 			if err != nil {

@@ -57,7 +57,7 @@ func TestWatchReportsLossOnce(t *testing.T) {
 		lost, snapshots := 0, 0
 		for s, err := range watchUntilBreak(t, c, "payments") {
 			switch {
-			case errors.Is(err, ErrLost):
+			case errors.Is(err, ErrUnreachable):
 				lost++
 				time.Sleep(300 * time.Millisecond) // more tries fail
 				cluster.put("payments", "p2", registry.Healthy)
@@ -120,8 +120,8 @@ func TestInvalidEventsOnAllNodesAreALoss(t *testing.T) {
 		}
 		c := newClient(t, nil, a, b)
 		for _, err := range watchUntilBreak(t, c, "payments") {
-			if !errors.Is(err, ErrLost) {
-				t.Errorf("got %v, want %v", err, ErrLost)
+			if !errors.Is(err, ErrUnreachable) {
+				t.Errorf("got %v, want %v", err, ErrUnreachable)
 			}
 			break
 		}

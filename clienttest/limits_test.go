@@ -40,8 +40,8 @@ func TestAClientWatchesAThousandServicesWithTheLongestNames(t *testing.T) {
 	}
 	started.Wait()
 	for _, err := range c.Watch(ctx, name(1000)) {
-		if !errors.Is(err, client.ErrTooMany) {
-			t.Fatalf("one more watch: %v, want %v", err, client.ErrTooMany)
+		if !errors.Is(err, client.ErrTooManyServices) {
+			t.Fatalf("one more watch: %v, want %v", err, client.ErrTooManyServices)
 		}
 	}
 	for _, n := range []int{999, 1000} { // Discover asks a node for the service that does not fit.

@@ -21,7 +21,7 @@ func TestSDKAndEmbeddedRegistryMatchNamesInAnyCase(t *testing.T) {
 	fromSDK, _ := sdk.Discover(t.Context(), "ORDERAPI")
 	fromEmbedded, _ := embedded.Discover("ORDERAPI")
 	for name, found := range map[string][]registry.Instance{"SDK": fromSDK, "embedded": fromEmbedded} {
-		if len(found) != 1 || found[0].Service != "orderapi" || found[0].Spelling() != "OrderApi" {
+		if len(found) != 1 || found[0].Service != "orderapi" || found[0].DisplayService() != "OrderApi" {
 			t.Fatalf("%s: got %+v, want the instance", name, found)
 		}
 	}

@@ -68,7 +68,7 @@ func TestRequestsOfAnOldProcessAreRefused(t *testing.T) {
 			},
 			{"DELETE", p1 + "?registration_id=old", "", 409, "superseded"},
 			{"POST", "/v1/batch", batch("register", old+","+document), 409, `"position":0`},
-			{"POST", "/v1/batch?again=true", batch("register", forgotten+","+document), 409, `"position":0`},
+			{"POST", "/v1/batch?reregister=true", batch("register", forgotten+","+document), 409, `"position":0`},
 			{"POST", "/v1/batch", batch("deregister", old), 409, `"position":0`},
 			{"POST", "/v1/batch", batch("health", old+`, "status": "unhealthy"`), 409, `"position":0`},
 

@@ -99,7 +99,7 @@ func New(n *node.Node, domains []string, ttl time.Duration, log *slog.Logger) *S
 	}
 
 	queries := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "muster_dns_questions_total",
+		Name: "muster_dns_queries_total",
 		Help: "Total number of DNS queries by response code.",
 	}, []string{"code"})
 	for _, code := range []int{dns.RcodeSuccess, dns.RcodeNameError, dns.RcodeRefused, dns.RcodeServerFailure} {

@@ -63,7 +63,7 @@ func TestSeedsOfFuzzCommandsReachAllRulesAndTables(t *testing.T) {
 			tables[table.Name] = tables[table.Name] || content.Hash() != codec.Hash{}
 		}
 	}
-	for rule := history.Rule(1); rule < history.NumRules; rule++ {
+	for rule := history.CauseCode(1); rule < history.NumCauses; rule++ {
 		if !found[rule.String()] {
 			t.Errorf("no seed causes a transition with the rule %s", rule)
 		}
@@ -334,7 +334,7 @@ func (r *scriptRun) operation() operation.Operation {
 	}
 	switch kind {
 	case 0:
-		return corrupted(r, operation.Register{Instance: i, Again: yes}, 3)
+		return corrupted(r, operation.Register{Instance: i, Reregister: yes}, 3)
 	case 1:
 		exit := []*registry.Exit{nil, {Status: 3}}[len(r.script)%2]
 		return corrupted(r, operation.Deregister{Service: i.Service, ID: i.ID, Exit: exit}, 3)

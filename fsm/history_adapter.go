@@ -56,6 +56,6 @@ func (m *Machine) LatestIncidents() map[string]*history.Incident {
 
 // TransitionCount returns how many transitions to a condition this node has recorded since its
 // start.
-func (m *Machine) TransitionCount(to history.Condition, rule history.Rule) uint64 {
-	return m.history.Count(to, rule)
+func (m *Machine) TransitionCount(to history.Condition, code history.CauseCode) uint64 {
+	return m.history.Count(to, code)
 }

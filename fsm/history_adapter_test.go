@@ -28,7 +28,7 @@ func historyLines(m *Machine, service, id string) (lines []string) {
 		}
 		words := []string{
 			fmt.Sprintf("%d at %ds, term %d: %s to %s", t.Index, t.Time/1e9, t.Term, t.From, t.To),
-			t.Cause.Rule.String(), t.Cause.Check, t.Cause.Host, t.Cause.Text, period, strings.Join(t.Cause.SeenBy, "+"),
+			t.Cause.Code.String(), t.Cause.Check, t.Cause.Host, t.Cause.Text, period, strings.Join(t.Cause.SeenBy, "+"),
 		}
 		words = slices.DeleteFunc(words, func(word string) bool { return word == "" })
 		lines = append(lines, strings.Join(words, ", "))
@@ -205,12 +205,12 @@ func addFeatures(found map[string]bool, h history.History) {
 		found[fmt.Sprintf("%T", record)] = true
 		switch r := record.(type) {
 		case *history.Transition:
-			found[r.Cause.Rule.String()] = true
+			found[r.Cause.Code.String()] = true
 			if r.Cause.NewVersion {
 				found["new version"] = true
 			}
 			if isCrashLoop(r) {
-				found[fmt.Sprintf("loop of %s, registered: %t", r.Cause.Rule, r.From != r.To)] = true
+				found[fmt.Sprintf("loop of %s, registered: %t", r.Cause.Code, r.From != r.To)] = true
 			}
 		case *history.Failover:
 			found[fmt.Sprint("failover ended: ", r.Ended)] = true
@@ -290,7 +290,7 @@ func TestRestoreIsInHistory(t *testing.T) {
 		newest := m.History("orders", id, index)[0]
 		got := ""
 		if newest.Index == index {
-			got = fmt.Sprintf("%s to %s, %s", newest.From, newest.To, newest.Cause.Rule)
+			got = fmt.Sprintf("%s to %s, %s", newest.From, newest.To, newest.Cause.Code)
 			if newest.By.Address != "10.0.0.7" || newest.Time != time.Unix(int64(index), 0).UnixNano() {
 				t.Errorf("%s: by %v at %d; want the client and the time of the commit", id, newest.By,
 					newest.Time)
@@ -346,7 +346,7 @@ func TestHistoryHasUpdates(t *testing.T) {
 			t.Errorf("transition %d is by %v; want the client of the write", tr.Index, tr.By)
 		}
 	}
-	if got := m.TransitionCount(history.ConditionHealthy, history.RuleRegistered); got != 2 {
+	if got := m.TransitionCount(history.ConditionHealthy, history.CauseRegistered); got != 2 {
 		t.Errorf("%d registrations to healthy were counted; want 2", got)
 	}
 	wantConsistent(t, m)

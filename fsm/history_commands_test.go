@@ -72,7 +72,7 @@ func TestFailedStartLeavesTheInstanceOfAnotherProcessAlone(t *testing.T) {
 	want := &history.Transition{
 		Header: history.Header{Service: "orders", Index: 2, Term: 1, Time: 2e9, By: &c.By},
 		ID:     "i1", Version: "2", Address: "10.0.0.2", From: history.ConditionHealthy, To: history.ConditionHealthy,
-		Cause: &history.Cause{Rule: history.RuleStartFailed, Exit: exit},
+		Cause: &history.Cause{Code: history.CauseStartFailed, Exit: exit},
 	}
 	if diff := cmp.Diff(want, m.History("orders", "i1", 2)[0], cmp.AllowUnexported(history.Header{})); diff != "" {
 		t.Errorf("(-want +got):\n%s", diff)

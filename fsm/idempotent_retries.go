@@ -29,7 +29,7 @@ func (t *txn) once(key string, content Command, change func() error) (Result, er
 		if record.Request != request {
 			return Result{}, errKeyReused(record)
 		}
-		return Result{Index: record.Index}, refusalOf(record)
+		return Result{Index: record.Index}, recordedError(record)
 	}
 	err := change()
 	if key != "" {
@@ -77,7 +77,7 @@ func (t *txn) repeat(record *store.IdempotencyRecord, w Write) (Result, error) {
 
 	result := Result{Index: record.Index}
 	if record.Error != 0 {
-		return result, operation.ErrorAt(record.FailedOperation, w.Operations, refusalOf(record))
+		return result, operation.ErrorAt(record.FailedOperation, w.Operations, recordedError(record))
 	}
 	for i, op := range w.Operations {
 		result.Results = append(result.Results, operation.Result{
@@ -95,8 +95,8 @@ func errKeyReused(record *store.IdempotencyRecord) error {
 		fault.ErrConflict, record.Key, record.Index)
 }
 
-// refusalOf returns the error of the first write with a key, or nil.
-func refusalOf(record *store.IdempotencyRecord) error {
+// recordedError returns the error of the first write with a key, or nil.
+func recordedError(record *store.IdempotencyRecord) error {
 	if record.Error == 0 {
 		return nil
 	}

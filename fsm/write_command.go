@@ -88,11 +88,11 @@ func (w Write) Validate() error {
 	return w.By.Validate()
 }
 
-var errTermOver = fmt.Errorf("%w: the term in which this decision was made has ended", fault.ErrNoLeader)
+var errStaleTerm = fmt.Errorf("%w: the term in which this decision was made has ended", fault.ErrNoLeader)
 
 func (w Write) apply(t *txn) (Result, error) {
 	if w.Term != 0 && w.Term != t.entry.term {
-		return Result{}, errTermOver
+		return Result{}, errStaleTerm
 	}
 	if record := t.machine.records[w.Key]; record != nil {
 		return t.repeat(record, w)

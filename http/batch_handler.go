@@ -12,7 +12,7 @@ import (
 // Errors have the position of the operation.
 func (h *handler) batch(w *response, r *nethttp.Request) error {
 	p := newParams(r)
-	again := p.flag(api.ParamAgain)
+	again := p.flag(api.ParamReregister)
 	if err := p.err(); err != nil {
 		return err
 	}
@@ -64,7 +64,7 @@ func (h *handler) decodeBatch(w *response, r *nethttp.Request, again bool) ([]op
 func decodeOperation(body api.BatchOperation, again bool) (operation.Operation, error) {
 	var ops []operation.Operation
 	if i := body.Register; i != nil {
-		ops = append(ops, operation.Register{Instance: *i, Again: again})
+		ops = append(ops, operation.Register{Instance: *i, Reregister: again})
 	}
 	if d := body.Deregister; d != nil {
 		ops = append(ops, operation.Deregister{Service: d.Service, ID: d.ID, RegistrationID: d.RegistrationID})

@@ -32,9 +32,9 @@ func TestHeartbeats(t *testing.T) {
 		{"service": "payments", "id": "payments-2", "digest": "other"},
 		{"service": "payments", "id": "payments-3"}]}`, digest)).wantStatus(200).
 		wantBody(`{"renewed":2,"missing":[{"service":"payments","id":"payments-3"}],` +
-			`"differs":[{"service":"payments","id":"payments-2"}]}`)
+			`"mismatched":[{"service":"payments","id":"payments-2"}]}`)
 	f.call("POST", "/v1/heartbeats", `{"instances": [{"service": "payments", "id": "payments-1"}]}`).wantStatus(200).
-		wantBody(`{"renewed":1,"missing":[],"differs":[]}`)
+		wantBody(`{"renewed":1,"missing":[],"mismatched":[]}`)
 
 	tooMany, err := json.Marshal(api.HeartbeatRequest{Instances: make([]api.Heartbeat, api.MaxHeartbeats+1)})
 	if err != nil {

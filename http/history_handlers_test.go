@@ -45,7 +45,7 @@ func TestFailedStartChangesOnlyTheHistory(t *testing.T) {
 			t.Errorf("the running instance is %s, want %s", after, before)
 		}
 		want := &api.InstanceChange{
-			ID: "payments-1", Version: "2", Address: "10.0.0.8", From: "healthy", To: "healthy", Rule: "start_failed",
+			ID: "payments-1", Version: "2", Address: "10.0.0.8", From: "healthy", To: "healthy", Cause: "start_failed",
 			Exit: &api.Exit{Exit: registry.Exit{Status: 3}, Failed: true, Count: 1, First: time.Now()},
 		}
 		if diff := cmp.Diff(want, f.newestChange()); diff != "" {
@@ -61,7 +61,7 @@ func TestFailedStartTakesEveryVersionThatARegistrationTakes(t *testing.T) {
 		want := f.newestChange().Version
 		body := `{"id": "payments-1", "address": "a", "version": "` + version + `", "exit": {"status": 1}}`
 		f.call("POST", failedStarts, body).wantStatus(200)
-		if got := f.newestChange(); got.Rule != "start_failed" || got.Version != want {
+		if got := f.newestChange(); got.Cause != "start_failed" || got.Version != want {
 			t.Errorf("got %+v, want a failed start of the version %q", got, want)
 		}
 	}
@@ -161,7 +161,7 @@ func TestDeregistrationSaysHowTheProcessHasEnded(t *testing.T) {
 	} {
 		f.register("payments", "payments-1")
 		f.call("DELETE", instance1+"?"+query, "").wantStatus(200)
-		if got := f.newestChange(); got.Rule != "exited" || got.Exit.Exit != want {
+		if got := f.newestChange(); got.Cause != "exited" || got.Exit.Exit != want {
 			t.Errorf("%s: got %+v with %+v, want the exit %+v", query, got, got.Exit, want)
 		}
 	}

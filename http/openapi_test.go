@@ -163,7 +163,7 @@ func TestOpenAPIHasTheEnumerationsOfTheHistory(t *testing.T) {
 	for place, actual := range map[string][]string{
 		"Transition.kind":      findInAPI(t, "history_types.go", `TransitionKind += "(.+?)"`),
 		"HistoryEvent.kind":    findInAPI(t, "history_types.go", `HistoryKind += "(.+?)"`),
-		"InstanceChange.rule":  codes(history.RuleRegistered, history.NumRules),
+		"InstanceChange.cause": codes(history.CauseRegistered, history.NumCauses),
 		"InstanceChange.since": codes(0, operation.NumPeriodStarts),
 		"FieldChange.field":    findInSource(t, "../store/history/field_changes.go", `Field += "(.+?)"`),
 		"RolloutChange.stage":  codes(history.StageStarted, history.NumStages),

@@ -198,13 +198,13 @@ func TestHistory(t *testing.T) {
 		}
 		want := []string{
 			transition(4, later, "stopped sending heartbeats (no heartbeat for 3s)",
-				`"from":"healthy","to":"unhealthy","rule":"lease_expired",`+
+				`"from":"healthy","to":"unhealthy","cause":"lease_expired",`+
 					`"seen_by":["n2"],"period":"3s","since":"heartbeat"`),
 			transition(3, later, "became healthy (http)",
-				`"from":"unhealthy","to":"healthy","rule":"reported","check":"http"`),
+				`"from":"unhealthy","to":"healthy","cause":"reported","check":"http"`),
 			transition(2, later, "became unhealthy (http: refused)",
-				`"from":"unknown","to":"unhealthy","rule":"reported","check":"http","output":"refused"`),
-			transition(1, "00", "started", `"from":"absent","to":"unknown","rule":"registered"`),
+				`"from":"unknown","to":"unhealthy","cause":"reported","check":"http","output":"refused"`),
+			transition(1, "00", "started", `"from":"absent","to":"unknown","cause":"registered"`),
 		}
 		r := f.get(path).wantStatus(200)
 		r.wantHeader(api.HeaderIndex, "4")
@@ -236,8 +236,8 @@ func TestTransitions(t *testing.T) {
 				`"time":"2000-01-01T00:00:00Z","by":{"address":"192.0.2.1","user_agent":"deploy"},` +
 				`"message":"payments: payments-1 changed the port from 8080 to 81, the zone to a and the checks",` +
 				`"instance":{"id":"payments-1","address":"10.0.0.7","from":"healthy","to":"unknown",` +
-				`"rule":"registered","changes":[{"field":"port","old":8080,"new":81},{"field":"zone","new":"a"},` +
-				`{"field":"checks"}]}}],"more":true}`)
+				`"cause":"registered","changes":[{"field":"port","old":8080,"new":81},{"field":"zone","new":"a"},` +
+				`{"field":"checks"}]}}],"truncated":true}`)
 		f.get("/v1/transitions?max_stale=1ms").wantProblem(api.CodeTooStale)
 
 		for range 60 { // An instance keeps 100 transitions.

@@ -62,7 +62,7 @@ func (f *fixture) metric(name, limit string) int {
 func (f *fixture) wantRefusals(limit string, want int) {
 	f.Helper()
 	synctest.Wait()
-	if got := f.metric("muster_refusals_total", limit); got != want {
+	if got := f.metric("muster_limit_exceeded_total", limit); got != want {
 		f.Errorf("the limit %s has counted %d refusals, want %d", limit, got, want)
 	}
 }
@@ -116,7 +116,7 @@ func TestUnreadResponsesAreLimitedAndHaveADeadline(t *testing.T) {
 
 			time.Sleep(deadline + time.Second)
 			if left, slow := n.reserved("request_memory"),
-				n.metric("muster_refusals_total", "slow_client"); left != 0 || slow == 0 {
+				n.metric("muster_limit_exceeded_total", "slow_client"); left != 0 || slow == 0 {
 				t.Errorf("%s: after the deadline %d bytes are reserved and %d clients were too slow; want 0 and some",
 					target, left, slow)
 			}

@@ -80,7 +80,7 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 		"Fraction of recent tries to the service that were retries or hedged tries.")
 	p99 := newGauge("muster_service_call_p99_seconds",
 		"99th percentile latency of recent calls to the service.")
-	servedFrom := newGauge("muster_service_served_from_timestamp_seconds",
+	servedFrom := newGauge("muster_service_failover_timestamp_seconds",
 		"Unix time at which the service failed over to another site.")
 	missing := newGauge("muster_service_calls_missing_nodes",
 		"Number of nodes that did not respond. Calls reported to these nodes are not counted.")

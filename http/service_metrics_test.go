@@ -72,8 +72,8 @@ func TestServiceMetricsSaySinceWhenAServiceIsServedFromAnotherSite(t *testing.T)
 	f.put("search", "cluster:west:a-0123abcd", fmt.Sprintf(copySince, 20))
 	f.put("search", "cluster:west:b-0123abcd", fmt.Sprintf(copySince, 10))
 	f.put("redis", "cluster:1:6379", minimalInstance)
-	f.wantServiceMetrics("served_from", []string{
-		`muster_service_served_from_timestamp_seconds{service="search",site="west"} 10`,
+	f.wantServiceMetrics("failover_timestamp", []string{
+		`muster_service_failover_timestamp_seconds{service="search",site="west"} 10`,
 	})
 }
 

@@ -146,8 +146,8 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 			}
 			if permission != "any token" {
 				p := f.call(method, path, bodies[name], tooLittle.header).wantProblem(api.CodeForbidden, permission)
-				if p.Needs != permission {
-					t.Errorf("the refusal says that it needs %q, want %q", p.Needs, permission)
+				if p.MissingPermission != permission {
+					t.Errorf("the refusal says that it needs %q, want %q", p.MissingPermission, permission)
 				}
 			}
 			unchanged()
@@ -311,7 +311,7 @@ func TestItemsAreCheckedOneByOne(t *testing.T) {
 		{"GET", api.PathWatch + "?service=payments&service=ledger", "", "read on service ledger"},
 	} {
 		p := f.call(c.method, c.path, c.body, shop.header).wantProblem(api.CodeForbidden, "token shop")
-		if p.Needs != c.needs || p.Position == nil || *p.Position != 1 {
+		if p.MissingPermission != c.needs || p.Position == nil || *p.Position != 1 {
 			t.Errorf("%s: got %+v, want position 1 and the permission %q", c.path, p, c.needs)
 		}
 	}

@@ -21,7 +21,7 @@ import (
 
 func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.WatchRequest, error) {
 	p := newParams(r)
-	joining := p.services(api.ParamJoin)
+	joining := p.services(api.ParamNewService)
 	req := node.WatchRequest{
 		Selection: watch.Selection{
 			All:      p.flag(api.ParamAll),

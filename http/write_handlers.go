@@ -50,7 +50,7 @@ func (h *handler) register(w *response, r *nethttp.Request, id string) error {
 		return err
 	}
 	p := newParams(r)
-	again := p.flag(api.ParamAgain)
+	again := p.flag(api.ParamReregister)
 	if err := p.err(); err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func (h *handler) register(w *response, r *nethttp.Request, id string) error {
 		return err
 	}
 
-	written, err := h.write(w, r, 0, operation.Register{Instance: instance, If: condition, Again: again})
+	written, err := h.write(w, r, 0, operation.Register{Instance: instance, If: condition, Reregister: again})
 	if err != nil {
 		return err
 	}

@@ -410,7 +410,7 @@ func TestCallReports(t *testing.T) {
 	f.call("POST", api.PathHeartbeats, `{"instances": [{"service": "a", "id": "b"}], `+calls+"}").
 		wantProblem(api.CodeNoLeader)
 	f.call("POST", api.PathHeartbeats, "{"+calls+"}").
-		wantBody(`{"renewed":0,"missing":[],"differs":[],"next_report":"5s"}`)
+		wantBody(`{"renewed":0,"missing":[],"mismatched":[],"next_report":"5s"}`)
 
 	const (
 		stats   = `"rate":12.5,"failed":0.02,"failing":true,"retries":0.2,"p99":"390ms"`

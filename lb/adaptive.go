@@ -52,7 +52,7 @@ type adaptive struct {
 	byWeight map[float64][]*endpoint
 }
 
-func newAdaptive(_ *session, _ poolKey, endpoints []*endpoint) picker {
+func newAdaptive(_ *serviceState, _ poolKey, endpoints []*endpoint) picker {
 	a := &adaptive{shares: newShares(endpoints), byWeight: map[float64][]*endpoint{}}
 	for _, e := range endpoints {
 		a.byWeight[e.weight()] = append(a.byWeight[e.weight()], e)

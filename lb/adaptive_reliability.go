@@ -12,7 +12,7 @@ import (
 func (s *shares) drawReliable(tried *Tried, now time.Duration) *endpoint {
 	drawn, chance := s.endpoints[s.indexAt(rand.Float64())], rand.Float64()
 	keeps := func(best float64) bool {
-		return !tried.Has(drawn.id) && chance < keptShare(drawn.reliability(now), best)
+		return !tried.Has(drawn.id) && chance < retainedTrafficShare(drawn.reliability(now), best)
 	}
 	if keeps(1) { // Usually the others need not be looked at.
 		return drawn
@@ -29,7 +29,7 @@ func (s *shares) drawReliable(tried *Tried, now time.Duration) *endpoint {
 	var other *endpoint
 	sum := 0.0
 	for _, e := range s.endpoints {
-		if !tried.Has(e.id) && rand.Float64() < keptShare(e.reliability(now), best) {
+		if !tried.Has(e.id) && rand.Float64() < retainedTrafficShare(e.reliability(now), best) {
 			// Each one replaces the choice so far with its share of the sum.
 			if sum += e.weight(); rand.Float64()*sum < e.weight() {
 				other = e
@@ -39,10 +39,10 @@ func (s *shares) drawReliable(tried *Tried, now time.Duration) *endpoint {
 	return other
 }
 
-// keptShare returns which part of its calls an endpoint keeps. Small differences are noise: errors
-// that all instances have must not move the shares. Beside an instance without errors, one with a
-// reliability of 0.7 keeps a quarter, and one with 0.5 keeps 3%.
-func keptShare(reliability, best float64) float64 {
+// retainedTrafficShare returns which part of its calls an endpoint keeps. Small differences are
+// noise: errors that all instances have must not move the shares. Beside an instance without
+// errors, one with a reliability of 0.7 keeps a quarter, and one with 0.5 keeps 3%.
+func retainedTrafficShare(reliability, best float64) float64 {
 	const noise, steepness = 0.15, 8
 	if reliability+noise >= best {
 		return 1

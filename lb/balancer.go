@@ -131,7 +131,7 @@ const (
 	EventBreaker  EventKind = "breaker"  // a circuit breaker changed state; Reason is the new state
 )
 
-func (s *session) addEvent(e Event) {
+func (s *serviceState) addEvent(e Event) {
 	e.Service = s.name
 	s.events = append(s.events, e)
 }

@@ -39,18 +39,18 @@ const (
 	// service.
 	TimedOut
 	// Expired means that the caller's deadline was exceeded. It is treated as [Neutral] if the
-	// instance had less than [FairTime] to respond.
+	// instance had less than [MinResponseWait] to respond.
 	Expired
 )
 
 // isResponse reports whether only an instance that responds can cause the result.
 func (r Result) isResponse() bool { return r == Success || r == ServerError || r == Rejected }
 
-// FairTime is the minimum time that an instance must be given to respond before a missing response
-// counts against it. A call that expires sooner is ignored. A stream that stays open this long
-// cannot trip a circuit breaker, however it ends. A pending call counts toward its instance's load
-// for at least this long.
-const FairTime = time.Second
+// MinResponseWait is the minimum time that an instance must be given to respond before a missing
+// response counts against it. A call that expires sooner is ignored. A stream that stays open this
+// long cannot trip a circuit breaker, however it ends. A pending call counts toward its instance's
+// load for at least this long.
+const MinResponseWait = time.Second
 
 // minConnectTime is how long a caller must have waited for a connection, so that giving up counts
 // as a failed connection.
@@ -87,16 +87,16 @@ func (o *Outcome) result(classify func(error) breaker.Outcome) Result {
 // Call tracks one call to a selected instance. It is not safe for concurrent use and must not be
 // copied after first use.
 type Call struct {
-	endpoint   *endpoint
-	permit     breaker.Permit // zero without a circuit breaker, or if it was bypassed
-	policy     *registry.Policy
-	start      time.Duration
-	connecting time.Duration // how long the call has waited for its connection
-	stream     bool
-	pinned     bool
-	onCanary   bool
-	lastResort bool
-	holdsTurn  bool // see [reachability.takeTurn]
+	endpoint      *endpoint
+	permit        breaker.Permit // zero without a circuit breaker, or if it was bypassed
+	policy        *registry.Policy
+	start         time.Duration
+	connecting    time.Duration // how long the call has waited for its connection
+	stream        bool
+	pinned        bool
+	onCanary      bool
+	lastResort    bool
+	holdsDialSlot bool // see [reachability.acquireDialSlot]
 
 	running   bool // until Done
 	responded bool // the outcome was counted
@@ -163,8 +163,8 @@ func (c *Call) ResponseStarted(o Outcome) {
 //
 // After [Call.ResponseStarted], the outcome describes the remainder of the response, and a failure
 // counts as [ServerError]. Once two responses from an instance have stalled, or have been cut off
-// within [FairTime], each new response from it also counts as ServerError until one completes with
-// [Success].
+// within [MinResponseWait], each new response from it also counts as ServerError until one
+// completes with [Success].
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return
@@ -196,8 +196,8 @@ func (c *Call) count(o *Outcome) {
 			s.connectionFailed(e, hadEnoughTime)
 		}
 	}
-	if c.holdsTurn {
-		e.reachability.endTurn(c.start)
+	if c.holdsDialSlot {
+		e.reachability.releaseDialSlot(c.start)
 	}
 	switch r {
 	case Failure:
@@ -261,7 +261,7 @@ func (c *Call) measure(o *Outcome, r Result) Result {
 // The caller must hold the endpoint's lock.
 func (c *Call) classifyTimeout(r Result, latency time.Duration) Result {
 	switch {
-	case r == Expired && latency < FairTime: // This includes streams, which last as long as the caller wants.
+	case r == Expired && latency < MinResponseWait: // This includes streams, which last as long as the caller wants.
 		return Neutral
 	case !c.stream && c.endpoint.respondedAt > c.start:
 		return ServerError
@@ -296,7 +296,7 @@ func (e *endpoint) countEndOfResponse(r Result, start time.Duration) {
 		e.measure(now, unmeasured, ServerError)
 		e.failures.Add(now, 1)
 		// All streams of a server break when it restarts. That says nothing about new ones.
-		if r == TimedOut || now-start < FairTime {
+		if r == TimedOut || now-start < MinResponseWait {
 			e.brokenResponses++
 		}
 	}

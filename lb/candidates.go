@@ -19,7 +19,7 @@ type candidates struct {
 	home    *selection
 	others  sync.Map // viewKey to *selection: what other queries have asked for
 	ejected int      // instances that are no candidates because they are ejected
-	session *session
+	session *serviceState
 	next    *registry.Change // makes the candidates outdated; nil unless the source is [Local]
 }
 
@@ -40,13 +40,13 @@ type poolKey struct {
 
 // publish updates the ejections and publishes the candidates that result.
 // The caller must hold s.mu.
-func (s *session) publish() {
+func (s *serviceState) publish() {
 	c := &candidates{ejected: s.updateEjections(s.balancer.now()), session: s, next: s.snapshot.Next}
 	c.home = s.newSelection(viewKey{zone: s.options.zone})
 	s.candidates.Store(c)
 }
 
-func (s *session) newPool(key poolKey, endpoints []*endpoint) pool {
+func (s *serviceState) newPool(key poolKey, endpoints []*endpoint) pool {
 	var p pool
 	for _, e := range endpoints {
 		if e.breakerState() == breaker.Closed {
@@ -111,7 +111,7 @@ func (s selector) String() string {
 }
 
 // newSelection returns the candidates for a key. The caller must hold s.mu.
-func (s *session) newSelection(key viewKey) *selection {
+func (s *serviceState) newSelection(key viewKey) *selection {
 	if len(s.healthy) == 0 {
 		return &selection{err: s.emptyErr}
 	}
@@ -128,7 +128,7 @@ func (s *session) newSelection(key viewKey) *selection {
 	if len(matching) == 0 {
 		return &selection{err: s.noHealthyInstances(only)}
 	}
-	return s.divide(key, matching)
+	return s.groupByVersion(key, matching)
 }
 
 // selectionFor returns the candidates for the zone, the filter and the tag of a query.

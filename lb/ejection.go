@@ -38,7 +38,7 @@ func (e Ejection) withDefaults() Ejection {
 
 // updateEjections begins and ends ejections, and returns how many endpoints are ejected.
 // The caller must hold s.mu.
-func (s *session) updateEjections(now time.Duration) (ejected int) {
+func (s *serviceState) updateEjections(now time.Duration) (ejected int) {
 	c := &s.options.ejection
 	if c.ConsecutiveFailures < 0 {
 		return 0
@@ -73,7 +73,7 @@ func (s *session) updateEjections(now time.Duration) (ejected int) {
 	return ejected
 }
 
-func (s *session) eject(e *endpoint, now time.Duration, cause error) {
+func (s *serviceState) eject(e *endpoint, now time.Duration, cause error) {
 	c := &s.options.ejection
 	longest := max(maxEjectionTime, c.Time)
 	undone := int((now - e.ejectedUntil) / c.Interval)
@@ -84,7 +84,7 @@ func (s *session) eject(e *endpoint, now time.Duration, cause error) {
 	s.addEvent(Event{Kind: EventEjected, Instance: e.id, Reason: "consecutive failures", For: duration, Cause: cause})
 }
 
-func (s *session) endEjection(e *endpoint) {
+func (s *serviceState) endEjection(e *endpoint) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.ejected = false

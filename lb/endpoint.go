@@ -43,7 +43,7 @@ func (s *Service) Endpoints() (list []Endpoint) {
 	if !inUse {
 		return nil
 	}
-	current := value.(*session)
+	current := value.(*serviceState)
 	current.mu.Lock()
 	defer current.mu.Unlock()
 	for _, e := range current.healthy {
@@ -60,7 +60,7 @@ func (s *Service) Endpoints() (list []Endpoint) {
 // endpoint holds the measurements of an instance. It is kept while the instances change, unless the
 // instance has restarted or moved.
 type endpoint struct {
-	session      *session
+	session      *serviceState
 	id           string
 	instance     atomic.Pointer[registry.Instance]
 	breaker      *breaker.Breaker // can be nil
@@ -76,7 +76,7 @@ type endpoint struct {
 	ejections    int // multiplies the duration of the ejection
 }
 
-func (s *session) newEndpoint(id string) *endpoint {
+func (s *serviceState) newEndpoint(id string) *endpoint {
 	e := &endpoint{session: s, id: id}
 	e.measurements = measurements{
 		success:  1,

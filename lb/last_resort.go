@@ -17,7 +17,7 @@ import (
 //
 // Whether an instance accepts connections is the only evidence that does not depend on the request. So
 // it is the only reason for which a call is rejected, or goes to another version than its own; see
-// [reachability.takeTurn].
+// [reachability.acquireDialSlot].
 
 // LastResort reports whether the instance was selected as a last resort, because no instance both
 // accepts connections and has a closed circuit breaker. The service is degraded in that case, so
@@ -55,7 +55,7 @@ func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool)
 	for len(remaining) > 0 {
 		e := pickIgnoringBreakers(remaining, q, now)
 		needsTurn := e.reachability.state.Load() == timingOut
-		if needsTurn && !e.reachability.takeTurn(now) {
+		if needsTurn && !e.reachability.acquireDialSlot(now) {
 			remaining = slices.DeleteFunc(remaining, func(other *endpoint) bool { return other == e })
 			continue
 		}
@@ -63,7 +63,7 @@ func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool)
 		if err != nil {
 			call = e.newCall(q, now, breaker.Permit{})
 		}
-		call.holdsTurn = needsTurn
+		call.holdsDialSlot = needsTurn
 		call.lastResort = !v.hasUsableEndpoint()
 		return call, true
 	}
@@ -88,16 +88,16 @@ const (
 	timingOut // the last connection has failed after at least [minConnectTime]
 )
 
-// maxTurn limits a turn of [reachability.takeTurn]. TCP retransmits ever more rarely, so an old attempt
-// to connect would notice late that the instance is back.
-const maxTurn = time.Second
+// maxDialSlotTime limits a turn of [reachability.acquireDialSlot]. TCP retransmits ever more
+// rarely, so an old attempt to connect would notice late that the instance is back.
+const maxDialSlotTime = time.Second
 
 // reachability records whether an instance accepts connections. It is safe for concurrent use.
 type reachability struct {
 	state atomic.Int32
 
-	mu       sync.Mutex
-	turnEnds time.Duration // when the next call may begin
+	mu             sync.Mutex
+	dialSlotExpiry time.Duration // when the next call may begin
 }
 
 func (r *reachability) markReachable() {
@@ -114,24 +114,24 @@ func (r *reachability) markUnreachable(timedOut bool) {
 	}
 }
 
-// takeTurn admits one call at a time to an instance whose connections time out, so that the others
-// fail fast instead of piling up. An instance that refuses connections needs no turns, because its
-// calls fail fast anyway.
-func (r *reachability) takeTurn(now time.Duration) bool {
+// acquireDialSlot admits one call at a time to an instance whose connections time out, so that the
+// others fail fast instead of piling up. An instance that refuses connections needs no turns,
+// because its calls fail fast anyway.
+func (r *reachability) acquireDialSlot(now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if now < r.turnEnds {
+	if now < r.dialSlotExpiry {
 		return false
 	}
-	r.turnEnds = now + maxTurn
+	r.dialSlotExpiry = now + maxDialSlotTime
 	return true
 }
 
-// endTurn ends the turn that was taken at start, unless another one has begun.
-func (r *reachability) endTurn(start time.Duration) {
+// releaseDialSlot ends the turn that was taken at start, unless another one has begun.
+func (r *reachability) releaseDialSlot(start time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.turnEnds == start+maxTurn {
-		r.turnEnds = 0
+	if r.dialSlotExpiry == start+maxDialSlotTime {
+		r.dialSlotExpiry = 0
 	}
 }

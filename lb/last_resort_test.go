@@ -85,7 +85,7 @@ func TestOpenBreakerRejectsNothingUnlessConnectionsTimeOut(t *testing.T) {
 
 // timeOut ends a call whose connection has taken too long.
 func timeOut(call *lb.Call) {
-	time.Sleep(lb.FairTime / 2)
+	time.Sleep(lb.MinResponseWait / 2)
 	call.Done(lb.Outcome{Err: errDown, Result: lb.TimedOut, NoConnection: true})
 	synctest.Wait()
 }
@@ -111,7 +111,7 @@ func TestInstanceWhoseConnectionsTimeOutGetsOneCallAtATime(t *testing.T) {
 		}
 		wantRejection("while both are tried")
 
-		time.Sleep(lb.FairTime)
+		time.Sleep(lb.MinResponseWait)
 		third := acquire(t, s)
 		acquire(t, s)
 		first.Done(lb.Outcome{Result: lb.Neutral})

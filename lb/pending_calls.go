@@ -62,18 +62,20 @@ func (p *pendingCalls) responded(start, now time.Duration) {
 	}
 }
 
-// ordinaryTime returns how long an ordinary call can take, for a usual latency in seconds.
-func ordinaryTime(latency float64) time.Duration { return max(FairTime, hangTime(latency)) }
+// longRunningThreshold returns how long an ordinary call can take, for a usual latency in seconds.
+func longRunningThreshold(latency float64) time.Duration {
+	return max(MinResponseWait, hangTime(latency))
+}
 
 // load returns how many of the waiting calls are load. latency is the usual one, in seconds.
 func (p *pendingCalls) load(now time.Duration, latency float64) int {
-	return len(p.starts) - p.countBefore(now-ordinaryTime(latency))
+	return len(p.starts) - p.countBefore(now-longRunningThreshold(latency))
 }
 
 // longRunningCutoff returns the time before which a call must have begun to be long-running. It does
 // not use the average latency: if long polls had raised that, they would keep it high for good.
 func (p *pendingCalls) longRunningCutoff(now time.Duration) time.Duration {
-	return min(p.newestStart, now-ordinaryTime(p.newestLatency.Seconds()))
+	return min(p.newestStart, now-longRunningThreshold(p.newestLatency.Seconds()))
 }
 
 // isSilent reports whether the endpoint is silent. If so, it has been since p.firstStart.

@@ -27,8 +27,8 @@ const restartDelay = time.Second
 // forever is a time that never comes.
 const forever time.Duration = math.MaxInt64
 
-// session is the state of a service from its first use until it is idle.
-type session struct {
+// serviceState is the state of a service from its first use until it is idle.
+type serviceState struct {
 	balancer *Balancer
 	options  *options
 	name     string
@@ -75,9 +75,9 @@ func (b *Balancer) candidatesOf(ctx context.Context, service string) (*candidate
 }
 
 // sessionOf returns the session of a service, and starts it if there is none.
-func (b *Balancer) sessionOf(service string) (*session, error) {
+func (b *Balancer) sessionOf(service string) (*serviceState, error) {
 	if s, ok := b.sessions.Load(service); ok {
-		return s.(*session), nil
+		return s.(*serviceState), nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -85,9 +85,9 @@ func (b *Balancer) sessionOf(service string) (*session, error) {
 		return nil, ErrClosed
 	}
 	if s, ok := b.sessions.Load(service); ok {
-		return s.(*session), nil
+		return s.(*serviceState), nil
 	}
-	s := &session{
+	s := &serviceState{
 		balancer: b, options: &b.options, name: service,
 		ready: make(chan struct{}), failed: make(chan struct{}), wake: make(chan struct{}, 1),
 		keeper: expired.Keeper{Service: service, Filter: b.Filter()}, rotations: map[poolKey]*rotation{},
@@ -105,7 +105,7 @@ func (b *Balancer) sessionOf(service string) (*session, error) {
 }
 
 // end frees the session. The next call starts a new one.
-func (s *session) end() {
+func (s *serviceState) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.candidates.Store(nil)
@@ -115,11 +115,11 @@ func (s *session) end() {
 }
 
 // current returns the candidates, or nil. It updates them first if a local registry has changed.
-func (s *session) current() *candidates {
-	if c := s.candidates.Load(); c != nil && c.next.Happened() {
+func (s *serviceState) current() *candidates {
+	if c := s.candidates.Load(); c != nil && c.next.Occurred() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.snapshot.Next.Happened() { // Another call may have been faster.
+		if s.snapshot.Next.Occurred() { // Another call may have been faster.
 			s.refresh()
 		}
 	}
@@ -127,7 +127,7 @@ func (s *session) current() *candidates {
 }
 
 // awaitInstances waits until the instances are known, or the session has ended.
-func (s *session) awaitInstances(ctx context.Context) error {
+func (s *serviceState) awaitInstances(ctx context.Context) error {
 	failed := s.failed
 	if _, ok := ctx.Deadline(); ok {
 		failed = nil // The source may recover until then.
@@ -150,7 +150,7 @@ func (s *session) awaitInstances(ctx context.Context) error {
 }
 
 // follow applies the changes that the source reports, until the session ends.
-func (s *session) follow() {
+func (s *serviceState) follow() {
 	for s.ctx.Err() == nil {
 		for snapshot, err := range s.balancer.source.Watch(s.ctx, s.name) {
 			s.apply(snapshot, err)
@@ -160,7 +160,7 @@ func (s *session) follow() {
 }
 
 // apply takes over what the watch has yielded. If the source has failed, the instances stay in use.
-func (s *session) apply(snapshot registry.Snapshot, err error) {
+func (s *serviceState) apply(snapshot registry.Snapshot, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -177,7 +177,7 @@ func (s *session) apply(snapshot registry.Snapshot, err error) {
 
 // connectionFailed records that an instance can't be reached.
 // If its lease has expired, it is no longer a candidate.
-func (s *session) connectionFailed(e *endpoint, timedOut bool) {
+func (s *serviceState) connectionFailed(e *endpoint, timedOut bool) {
 	e.reachability.markUnreachable(timedOut)
 	// Another instance may still serve the call. But in a rolling update, it is the next to stop.
 	if source := s.balancer.source; source != nil {
@@ -192,8 +192,8 @@ func (s *session) connectionFailed(e *endpoint, timedOut bool) {
 
 // newest returns a snapshot, or the current one if a local registry has changed since. So a call
 // does not wait for the watch, and the watch never undoes what a call has seen.
-func (s *session) newest(snapshot registry.Snapshot) registry.Snapshot {
-	if !snapshot.Next.Happened() {
+func (s *serviceState) newest(snapshot registry.Snapshot) registry.Snapshot {
+	if !snapshot.Next.Occurred() {
 		return snapshot
 	}
 	for current, err := range s.balancer.source.Watch(s.ctx, s.name) {
@@ -206,7 +206,7 @@ func (s *session) newest(snapshot registry.Snapshot) registry.Snapshot {
 }
 
 // refresh works out the endpoints from the newest snapshot. The caller must hold s.mu.
-func (s *session) refresh() {
+func (s *serviceState) refresh() {
 	if s.ctx.Err() != nil {
 		return
 	}
@@ -230,7 +230,7 @@ func (s *session) refresh() {
 }
 
 // setEndpoints gives each instance an endpoint, and finds the healthy ones among them.
-func (s *session) setEndpoints(instances []registry.Instance) {
+func (s *serviceState) setEndpoints(instances []registry.Instance) {
 	old := s.endpoints
 	only := selector{filter: s.options.compiledFilter}
 	s.endpoints = make(map[string]*endpoint, len(instances))
@@ -255,7 +255,7 @@ func (s *session) setEndpoints(instances []registry.Instance) {
 }
 
 // noHealthyInstances returns why none of the endpoints that match can be called.
-func (s *session) noHealthyInstances(only selector) error {
+func (s *serviceState) noHealthyInstances(only selector) error {
 	var example *registry.Instance
 	matching := 0
 	for _, e := range s.endpoints {
@@ -276,7 +276,7 @@ func (s *session) noHealthyInstances(only selector) error {
 // maintain does what is due by time or because of failed calls: it updates ejections and the pools
 // of circuit breakers, and ends the session if the service is idle. It also delivers the events, so
 // that calls do not wait for that.
-func (s *session) maintain() {
+func (s *serviceState) maintain() {
 	defer s.end()
 	idleCheck := time.Tick(idleTimeout)
 	var ejectionEnds <-chan time.Time
@@ -312,7 +312,7 @@ func (s *session) maintain() {
 
 // update publishes the candidates again. It returns the new events, and when the next ejection
 // ends.
-func (s *session) update() (events []Event, next time.Duration) {
+func (s *serviceState) update() (events []Event, next time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.candidates.Load() != nil {
@@ -329,4 +329,4 @@ func (s *session) update() (events []Event, next time.Duration) {
 	return events, next
 }
 
-func (s *session) wakeMaintenance() { concurrent.Notify(s.wake) }
+func (s *serviceState) wakeMaintenance() { concurrent.Notify(s.wake) }

@@ -27,7 +27,7 @@ func TestUnusedStateIsFreed(t *testing.T) {
 		}
 		synctest.Wait()
 		for name, s := range b.sessions.Range {
-			if rotations := len(s.(*session).rotations); name != "payments" || rotations != 1 {
+			if rotations := len(s.(*serviceState).rotations); name != "payments" || rotations != 1 {
 				t.Errorf("%s is left with %d rotations, want only payments with 1", name, rotations)
 			}
 		}

@@ -74,14 +74,14 @@ func (e *endpoint) tryBreaker(q *Query, now time.Duration) (Call, error) {
 		return Call{}, err
 	}
 	if q.Stream && !q.Dial {
-		p.SucceedAfter(FairTime)
+		p.SucceedAfter(MinResponseWait)
 	}
 	return e.newCall(q, now, p), nil
 }
 
 // breakerChanged records the event and wakes the maintenance loop, which moves the endpoint to
 // another pool.
-func (s *session) breakerChanged(e *endpoint, event breaker.Event) {
+func (s *serviceState) breakerChanged(e *endpoint, event breaker.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.endpoints[e.id] != e {

@@ -30,27 +30,27 @@ type selection struct {
 // group is a version that the split lists, or the rest. It has a share and healthy instances.
 type group struct {
 	*view
-	share    float64
-	hash     uint64 // of the service and the group
-	isRest   bool
-	isCanary bool
+	share      float64
+	hash       uint64 // of the service and the group
+	isUnlisted bool
+	isCanary   bool
 }
 
-// restGroup names the group of the versions that a split does not list.
+// unlistedGroup names the group of the versions that a split does not list.
 // No version has this name, because it is not printable.
-const restGroup = "\x00rest"
+const unlistedGroup = "\x00rest"
 
-// divide groups healthy endpoints as the policy says. The caller must hold s.mu.
-func (s *session) divide(key viewKey, endpoints []*endpoint) *selection {
+// groupByVersion groups healthy endpoints as the policy says. The caller must hold s.mu.
+func (s *serviceState) groupByVersion(key viewKey, endpoints []*endpoint) *selection {
 	selected := &selection{policy: s.snapshot.Policy}
 	split := s.snapshot.Policy.EffectiveSplit(instancesOf(endpoints))
 	if len(split) > 0 {
 		selected.groups = s.groupsWithShares(key, split, endpoints)
 	}
 	if len(selected.groups) == 0 { // If all instances have a share of 0, they are better than none.
-		selected.groups = []group{{view: s.newView(key, "", endpoints), isRest: len(split) == 0}}
+		selected.groups = []group{{view: s.newView(key, "", endpoints), isUnlisted: len(split) == 0}}
 	}
-	if n := slices.IndexFunc(selected.groups, func(g group) bool { return g.isRest }); n >= 0 {
+	if n := slices.IndexFunc(selected.groups, func(g group) bool { return g.isUnlisted }); n >= 0 {
 		selected.baseline = selected.groups[n : n+1]
 	}
 	if s.snapshot.Policy != nil && s.snapshot.Policy.PinHeader != "" {
@@ -72,21 +72,21 @@ func instancesOf(endpoints []*endpoint) iter.Seq[*registry.Instance] {
 	}
 }
 
-func (s *session) groupsWithShares(key viewKey, split registry.Split, endpoints []*endpoint) (groups []group) {
+func (s *serviceState) groupsWithShares(key viewKey, split registry.Split, endpoints []*endpoint) (groups []group) {
 	groupOf := func(i *registry.Instance) string {
 		if split.Lists(i.Version()) {
 			return i.Version()
 		}
-		return restGroup
+		return unlistedGroup
 	}
 	for name, members := range groupBy(endpoints, groupOf) {
 		if share := split.Share(name); share > 0 {
 			groups = append(groups, group{
-				view:     s.newView(key, "group "+name, members),
-				share:    share,
-				hash:     rendezvous.Hash(s.name + "\x00" + name),
-				isRest:   name == restGroup,
-				isCanary: s.snapshot.Policy.Rollouts.IsCanary(name),
+				view:       s.newView(key, "group "+name, members),
+				share:      share,
+				hash:       rendezvous.Hash(s.name + "\x00" + name),
+				isUnlisted: name == unlistedGroup,
+				isCanary:   s.snapshot.Policy.Rollouts.IsCanary(name),
 			})
 		}
 	}

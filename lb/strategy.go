@@ -13,7 +13,7 @@ import (
 // strategy creates the picker for a list of endpoints. The caller holds the lock of the session.
 type strategy struct {
 	name      string
-	newPicker func(s *session, pool poolKey, endpoints []*endpoint) picker
+	newPicker func(s *serviceState, pool poolKey, endpoints []*endpoint) picker
 }
 
 var strategies = []strategy{
@@ -58,7 +58,7 @@ type rotation struct {
 	point  float64 // for weighted; from 0 to below 1
 }
 
-func (s *session) rotation(pool poolKey, endpoints []*endpoint) *rotation {
+func (s *serviceState) rotation(pool poolKey, endpoints []*endpoint) *rotation {
 	r := s.rotations[pool]
 	if r == nil { // Clients that start together must not all begin with the same instance.
 		r = &rotation{lastID: endpoints[rand.IntN(len(endpoints))].id, point: rand.Float64()}
@@ -73,7 +73,7 @@ type roundRobin struct {
 	endpoints []*endpoint
 }
 
-func newRoundRobin(s *session, pool poolKey, endpoints []*endpoint) picker {
+func newRoundRobin(s *serviceState, pool poolKey, endpoints []*endpoint) picker {
 	return &roundRobin{s.rotation(pool, endpoints), endpoints}
 }
 
@@ -94,7 +94,7 @@ type weighted struct {
 	shares
 }
 
-func newWeighted(s *session, pool poolKey, endpoints []*endpoint) picker {
+func newWeighted(s *serviceState, pool poolKey, endpoints []*endpoint) picker {
 	return &weighted{s.rotation(pool, endpoints), newShares(endpoints)}
 }
 
@@ -108,7 +108,7 @@ func (w *weighted) pick(_ Query, _ time.Duration) *endpoint {
 // random chooses endpoints with equal probability. It ignores weights.
 type random []*endpoint
 
-func newRandom(_ *session, _ poolKey, endpoints []*endpoint) picker { return random(endpoints) }
+func newRandom(_ *serviceState, _ poolKey, endpoints []*endpoint) picker { return random(endpoints) }
 
 func (r random) pick(_ Query, _ time.Duration) *endpoint {
 	return r[rand.IntN(len(r))]
@@ -139,7 +139,7 @@ const leastConnectionsSample = 16
 // weights have an effect even if there are no calls in flight.
 type leastConnections struct{ shares }
 
-func newLeastConnections(_ *session, _ poolKey, endpoints []*endpoint) picker {
+func newLeastConnections(_ *serviceState, _ poolKey, endpoints []*endpoint) picker {
 	return &leastConnections{newShares(endpoints)}
 }
 

@@ -10,10 +10,10 @@ import (
 
 // view divides the candidates of a group by their distance from a zone.
 type view struct {
-	all  []*endpoint // not empty
-	near pool
-	far  *pool   // nil without a preferred zone
-	stay float64 // the share of the calls that use near
+	all        []*endpoint // not empty
+	near       pool
+	far        *pool   // nil without a preferred zone
+	localShare float64 // the share of the calls that use near
 }
 
 // maxOverload is how much more load than the average the instances of the preferred zone may get,
@@ -22,7 +22,7 @@ const maxOverload = 1.4
 
 // newView returns the view of a group. Without instances in the zone, there is no preference.
 // The caller must hold s.mu.
-func (s *session) newView(key viewKey, group string, endpoints []*endpoint) *view {
+func (s *serviceState) newView(key viewKey, group string, endpoints []*endpoint) *view {
 	remaining := slices.DeleteFunc(slices.Clone(endpoints), func(e *endpoint) bool { return e.ejected })
 	if slices.ContainsFunc(remaining, func(e *endpoint) bool { return e.breakerState() != breaker.Open }) {
 		endpoints = remaining // Otherwise an instance that is ejected is better than none.
@@ -55,7 +55,7 @@ func (s *session) newView(key viewKey, group string, endpoints []*endpoint) *vie
 	}
 	v.far = new(s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone, elsewhere: true}, far))
 	// Assume that each zone makes as many calls as the others.
-	v.stay = nearWeight / totalWeight * float64(len(zones)) * maxOverload
+	v.localShare = nearWeight / totalWeight * float64(len(zones)) * maxOverload
 	return v
 }
 
@@ -65,7 +65,7 @@ func (v *view) pick(q *Query, now time.Duration) *endpoint {
 		return v.near.pick(q, now)
 	}
 	first, second := &v.near, v.far
-	if rand.Float64() >= v.stay {
+	if rand.Float64() >= v.localShare {
 		first, second = second, first
 	}
 	if e := first.pick(q, now); e != nil {

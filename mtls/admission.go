@@ -35,16 +35,16 @@ type Server struct {
 
 // ServerConfig configures a [Server].
 type ServerConfig struct {
-	RefusePlain bool            // refuse connections without TLS, even if the rules are not enforced
-	NewCaller   chan<- struct{} // is notified of callers that are not in the last report; may be nil
-	Logger      *slog.Logger    // required
+	RejectPlaintext bool            // refuse connections without TLS, even if the rules are not enforced
+	NewCaller       chan<- struct{} // is notified of callers that are not in the last report; may be nil
+	Logger          *slog.Logger    // required
 }
 
 // NewServer returns a server that accepts nothing until it has its rules.
 func NewServer(id *Identity, config ServerConfig) *Server {
 	return &Server{
 		id:          id,
-		refusePlain: config.RefusePlain,
+		refusePlain: config.RejectPlaintext,
 		log:         ratelog.New(config.Logger),
 		newCaller:   config.NewCaller,
 		hasRules:    make(chan struct{}),

@@ -55,7 +55,7 @@ func (id *Identity) Secure(ctx context.Context, raw net.Conn, service, inner str
 	c := &Conn{raw: raw}
 	if s := id.State(); !s.isValid() {
 		c.reset()
-		return nil, id.withoutWaiting(s)
+		return nil, id.noCertificateError(s)
 	}
 
 	keepOpen := context.AfterFunc(ctx, c.reset)

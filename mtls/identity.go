@@ -121,9 +121,9 @@ func (id *Identity) Await(ctx context.Context) error {
 	}
 }
 
-// withoutWaiting returns the [ErrNoCertificate] for a state without a valid certificate. Like
+// noCertificateError returns the [ErrNoCertificate] for a state without a valid certificate. Like
 // [Identity.Await], it starts a renewal if none has failed.
-func (id *Identity) withoutWaiting(s *State) error {
+func (id *Identity) noCertificateError(s *State) error {
 	if s.Err != nil {
 		return id.noCertificate(s.Err)
 	}

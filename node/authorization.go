@@ -109,14 +109,14 @@ func (n *Node) authorize(c Caller, permission auth.Permission, service string) e
 	}
 
 	service = printable(service) // The name has not been validated yet.
-	missing := permission.WithAdvice(service)
+	missing := permission.DescribeWithHint(service)
 	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s is missing a required permission: %s",
 		c.identity(), missing))
 	if c.isAnonymous() {
 		refusal = api.NewProblem(api.CodeUnauthorized, "this request requires a token with the following permission: "+
 			""+missing)
 	}
-	refusal.Needs = permission.On(service)
+	refusal.MissingPermission = permission.On(service)
 	return n.refuse(c, refusal)
 }
 
@@ -167,8 +167,8 @@ func (n *Node) refuse(c Caller, err error) error {
 	return err
 }
 
-// logChange logs a change that an operator has requested; see [audit.Log].
-func (n *Node) logChange(c Caller, err error, message string, args ...any) {
+// auditChange logs a change that an operator has requested; see [audit.Log].
+func (n *Node) auditChange(c Caller, err error, message string, args ...any) {
 	args = append(args, "by", cmp.Or(c.identity(), "anonymous"), "from", c.Address)
 	audit.Log(n.config.Logger, slog.LevelInfo, err, message, args...)
 }

@@ -89,7 +89,7 @@ func (n *Node) Restore(
 	restored, err := fsm.Restore(ctx, n.propose, options, snapshot, summary.SHA256)
 
 	// A restore belongs in the audit log, because it can bring back revoked tokens.
-	n.logChange(caller, err, "snapshot restored", "index", restored.Index)
+	n.auditChange(caller, err, "snapshot restored", "index", restored.Index)
 	if err != nil {
 		log.WarnContext(ctx, "failed to restore snapshot", "error", err)
 		return api.RestoreResponse{}, err

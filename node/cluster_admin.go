@@ -170,7 +170,7 @@ func (n *Node) InitCluster(ctx context.Context, caller Caller, force bool) (api.
 	}
 	return withWriteTimeout(ctx, func(ctx context.Context) (api.InitClusterResponse, error) {
 		response, err := n.config.Admin.InitCluster(ctx, force)
-		n.logChange(caller, err, "cluster initialized by operator", "forced", force)
+		n.auditChange(caller, err, "cluster initialized by operator", "forced", force)
 		return response, err
 	})
 }
@@ -187,7 +187,7 @@ func (n *Node) TransferLeadership(ctx context.Context, caller Caller, to string)
 	leader, err = withWriteTimeout(ctx, func(ctx context.Context) (string, error) {
 		return n.config.Admin.TransferLeadership(ctx, to)
 	})
-	n.logChange(caller, err, "leadership transferred by operator", "to", cmp.Or(leader, to))
+	n.auditChange(caller, err, "leadership transferred by operator", "to", cmp.Or(leader, to))
 	return leader, err
 }
 
@@ -202,7 +202,7 @@ func (n *Node) RemoveNode(ctx context.Context, caller Caller, node string, force
 	}
 	return withWriteTimeout(ctx, func(ctx context.Context) (api.RemoveNodeResponse, error) {
 		response, err := n.config.Admin.RemoveNode(ctx, node, force, "requested by "+caller.describe())
-		n.logChange(caller, err, "node removed by operator", "node", node, "forced", force)
+		n.auditChange(caller, err, "node removed by operator", "node", node, "forced", force)
 		return response, err
 	})
 }

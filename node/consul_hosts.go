@@ -285,7 +285,7 @@ func (h Hosts) Instances(host Host) iter.Seq[*registry.Instance] {
 // The error is a refusal.
 func (h Hosts) AgentInstance(id string) (*registry.Instance, error) {
 	for i := range h.view.state.WithConsulID(id, h.OfCaller().Key) {
-		return i, h.view.authorizeFound(auth.Read, i.Service)
+		return i, h.view.authorizeUnnamedService(auth.Read, i.Service)
 	}
 	return nil, nil
 }
@@ -294,7 +294,7 @@ func (h Hosts) AgentInstance(id string) (*registry.Instance, error) {
 // The result may be the record of the caller's host.
 func (h Hosts) AgentCheck(id string) (*registry.Instance, error) {
 	for i := range h.view.state.WithCheck(id, h.OfCaller().Key) {
-		return i, h.view.authorizeFound(auth.Write, i.Service)
+		return i, h.view.authorizeUnnamedService(auth.Write, i.Service)
 	}
 	return nil, nil
 }

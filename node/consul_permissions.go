@@ -15,9 +15,9 @@ import (
 // changing or learning anything about another one through the host. TestTenantsAreApart in package
 // http/consul checks them with random calls.
 
-// authorizeFound is like [Node.authorize] for a service that the caller has not named.
+// authorizeUnnamedService is like [Node.authorize] for a service that the caller has not named.
 // The error does not reveal a hidden name.
-func (v View) authorizeFound(permission auth.Permission, service string) error {
+func (v View) authorizeUnnamedService(permission auth.Permission, service string) error {
 	if service == registry.HostService || v.mayRead(service) {
 		return v.node.authorize(v.caller, permission, service)
 	}
@@ -37,7 +37,7 @@ func (e *Edit) authorize(d *draft, changes bool) error {
 		return e.authorizeRecord(d, host)
 	}
 
-	if err := e.Hosts.view.authorizeFound(auth.Write, i.Service); err != nil {
+	if err := e.Hosts.view.authorizeUnnamedService(auth.Write, i.Service); err != nil {
 		return err
 	}
 
@@ -68,7 +68,7 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 	appliesToOthers := host.IsMachine() || hasChecks
 	needsAllHosts := onlyReads || appliesToOthers
 	if needsAllHosts && !mayWriteHosts {
-		return v.authorizeFound(auth.Write, registry.HostService)
+		return v.authorizeUnnamedService(auth.Write, registry.HostService)
 	}
 
 	keepsAddress := d.next == nil || d.next.Address == old.Address
@@ -76,7 +76,7 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 		return nil // Only a new address redirects the calls to the services on the host.
 	}
 	for i := range v.state.OnHost(host.Key) {
-		if err := v.authorizeFound(auth.Write, i.Service); err != nil {
+		if err := v.authorizeUnnamedService(auth.Write, i.Service); err != nil {
 			return err
 		}
 	}
@@ -92,7 +92,7 @@ func (e *Edit) authorizeRecord(d *draft, host Host) error {
 // address and metadata.
 func (e *Edit) authorizeNewInstance(host Host) error {
 	if host.IsMachine() {
-		return e.Hosts.view.authorizeFound(auth.Write, registry.HostService)
+		return e.Hosts.view.authorizeUnnamedService(auth.Write, registry.HostService)
 	}
 	described := slices.ContainsFunc(e.drafts, func(d *draft) bool {
 		return d.next != nil && d.next.Service == registry.HostService
@@ -102,5 +102,5 @@ func (e *Edit) authorizeNewInstance(host Host) error {
 	if _, visible := e.Hosts.Visible(host); visible || revealsNothing {
 		return nil
 	}
-	return e.Hosts.view.authorizeFound(auth.Read, registry.HostService)
+	return e.Hosts.view.authorizeUnnamedService(auth.Read, registry.HostService)
 }

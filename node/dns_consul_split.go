@@ -21,7 +21,7 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 		for i := range s.Instances() {
 			if own := versionrank.Of(policy, i.Version()); own > best && !i.Maintenance.Enabled {
 				i = new(*i)
-				i.Maintenance = registry.Maintenance{Enabled: true, Reason: reasonToHide(policy, own)}
+				i.Maintenance = registry.Maintenance{Enabled: true, Reason: versionExclusionReason(policy, own)}
 			}
 			if !yield(i) {
 				return
@@ -30,7 +30,7 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	}
 }
 
-func reasonToHide(policy *registry.Policy, rank versionrank.Rank) string {
+func versionExclusionReason(policy *registry.Policy, rank versionrank.Rank) string {
 	switch {
 	case rank == versionrank.Capped:
 		return "this version is a canary in the first step of a rollout; see 'muster rollout status'"

@@ -28,7 +28,7 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 		return api.HeartbeatResponse{}, err
 	}
 
-	response := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
+	response := api.HeartbeatResponse{Missing: []api.InstanceName{}, Mismatched: []api.InstanceName{}}
 	if len(r.Instances) > 0 {
 		var err error
 		response, err = n.renew(ctx, caller, r.Instances)

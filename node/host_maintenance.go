@@ -106,7 +106,7 @@ func (n *Node) commitHostMaintenance(ctx context.Context, view View, host string
 	bytes := (1 + view.state.Len()) * operationBytes
 	result, err := n.proposeFor(ctx, view.caller, change, bytes)
 	// The history has only the changes of instances, and a host may have none.
-	n.logChange(view.caller, err, "host maintenance changed", "host", host, "enabled", m.Enabled)
+	n.auditChange(view.caller, err, "host maintenance changed", "host", host, "enabled", m.Enabled)
 	if err != nil {
 		return err
 	}

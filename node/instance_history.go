@@ -44,7 +44,11 @@ func (v View) Transitions(q history.Query) (api.TransitionList, error) {
 	if err != nil {
 		return api.TransitionList{}, err
 	}
-	list := api.TransitionList{Index: v.Index(), Transitions: timeline.Transitions(found.Records), More: found.More}
+	list := api.TransitionList{
+		Index:       v.Index(),
+		Transitions: timeline.Transitions(found.Records),
+		Truncated:   found.More,
+	}
 	if !found.CompleteSince.IsZero() {
 		list.CompleteSince = new(found.CompleteSince.UTC())
 	}

@@ -33,7 +33,7 @@ func (n *Node) Metrics() []prometheus.Collector {
 
 		metric.Counter("muster_heartbeats_total", "Total number of heartbeats received from clients.", nil,
 			n.heartbeats.Received),
-		metric.Counter("muster_heartbeat_requests_total",
+		metric.Counter("muster_heartbeat_forwards_total",
 			"Total number of heartbeat requests that this node sent to the leader.", nil,
 			n.heartbeats.Requests),
 		metric.Counter("muster_leases_expired_total", "Total number of leases that expired while this node "+

@@ -65,7 +65,7 @@ func (n *Node) ChangePolicy(
 	result, err := n.proposeFor(ctx, caller, c, registry.MaxPolicyBytes)
 	keepsAccess := c.Policy.Access.String() == before.String() || (c.Delete && before.Enforced())
 	if setsAccess && !keepsAccess {
-		n.logChange(caller, err, "access rules changed",
+		n.auditChange(caller, err, "access rules changed",
 			"service", c.Policy.Service, "access", c.Policy.Access.String())
 	}
 	if err != nil {

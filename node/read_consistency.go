@@ -93,7 +93,7 @@ func (n *Node) view(caller Caller, c Consistency, confirmedAt time.Time) (View, 
 	if c.MaxStale != nil && age > *c.MaxStale {
 		return View{Age: age}, fmt.Errorf(
 			"%w: this node's state may be up to %s old, exceeding the limit of %s%s; try another node",
-			fault.ErrTooStale, age.Round(time.Millisecond), *c.MaxStale, n.whyBehind())
+			fault.ErrTooStale, age.Round(time.Millisecond), *c.MaxStale, n.lagReasonSuffix())
 	}
 	if err := n.machine.Healthy(); err != nil {
 		return View{}, err
@@ -155,7 +155,7 @@ func (n *Node) waitForMinIndex(ctx context.Context, caller Caller, c Consistency
 	wait := min(c.Wait, maxWait)
 	return n.waitForIndex(ctx, c.MinIndex, wait, func() error {
 		return fmt.Errorf("%w: this node is at index %d and did not reach index %d within %s%s",
-			fault.ErrIndexNotReached, n.Applied(), c.MinIndex, wait, n.whyBehind())
+			fault.ErrIndexNotReached, n.Applied(), c.MinIndex, wait, n.lagReasonSuffix())
 	})
 }
 
@@ -178,7 +178,7 @@ func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
 	}
 	return n.waitForIndex(ctx, index, queryTimeout, func() error {
 		return fmt.Errorf("%w: a quorum confirmed index %d, but this node was still at index %d after %s%s",
-			fault.ErrTimeout, index, n.Applied(), queryTimeout, n.whyBehind())
+			fault.ErrTimeout, index, n.Applied(), queryTimeout, n.lagReasonSuffix())
 	})
 }
 
@@ -222,12 +222,12 @@ func (n *Node) notCaughtUp() error {
 	}
 	return fmt.Errorf(
 		"%w: this node has not caught up with the cluster since it started%s; retry shortly or try another node",
-		fault.ErrNotReady, n.whyBehind())
+		fault.ErrNotReady, n.lagReasonSuffix())
 }
 
-// whyBehind returns the reason why the state is old, as a suffix for an error message, or "" if no
-// reason is known.
-func (n *Node) whyBehind() string {
+// lagReasonSuffix returns the reason why the state is old, as a suffix for an error message, or ""
+// if no reason is known.
+func (n *Node) lagReasonSuffix() string {
 	if err := n.log.FollowError(); err != nil {
 		return ": " + err.Error()
 	}

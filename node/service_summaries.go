@@ -43,7 +43,7 @@ func (v View) Summaries(ctx context.Context, query registry.Query) ([]api.Servic
 
 func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSummary {
 	summary := api.ServiceSummary{
-		Name:        strings.Clone(instances[0].Spelling()),
+		Name:        strings.Clone(instances[0].DisplayService()),
 		Instances:   len(instances),
 		Tags:        tagsOf(instances),
 		Zones:       map[string]api.ZoneSummary{},

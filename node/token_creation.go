@@ -40,7 +40,7 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	}
 
 	err := n.changeTokens(ctx, fsm.CreateToken(token))
-	n.logChange(caller, err, "token created", "name", token.Name, "id", token.ID())
+	n.auditChange(caller, err, "token created", "name", token.Name, "id", token.ID())
 	if err != nil {
 		return api.CreatedToken{}, err
 	}

@@ -34,7 +34,7 @@ func (n *Node) RevokeToken(ctx context.Context, caller Caller, id string) (api.T
 			api.ErrTokenNotFound, id)
 	}
 	err := n.changeTokens(ctx, revoke)
-	n.logChange(caller, err, "token revoked", "name", token.Name, "id", id)
+	n.auditChange(caller, err, "token revoked", "name", token.Name, "id", id)
 	if err != nil {
 		return api.Token{}, err
 	}

@@ -199,7 +199,7 @@ func (w *Watch) addTransitions(events []watch.Event, after, upTo uint64) ([]watc
 	if len(list.Records) == 0 {
 		return events, nil
 	}
-	body := api.TransitionList{Index: upTo, Transitions: timeline.Transitions(list.Records), More: list.More}
+	body := api.TransitionList{Index: upTo, Transitions: timeline.Transitions(list.Records), Truncated: list.More}
 	e := watch.NewEvent(api.EventTransitions, body)
 	if len(events) == 0 {
 		e.Last = true

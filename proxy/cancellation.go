@@ -12,7 +12,7 @@ import (
 // wait for a response, so the request is delivered first. Therefore a call can't use the context of
 // its request.
 
-var errCallerLeft = fmt.Errorf("caller closed the connection: %w", context.Canceled)
+var errCallerDisconnected = fmt.Errorf("caller closed the connection: %w", context.Canceled)
 
 // cancellation cancels a call when its caller has left and its request is delivered.
 type cancellation struct {
@@ -27,7 +27,7 @@ func (p *Proxy) newCancellation(connected context.Context, limit func() time.Dur
 	ctx, cancel := context.WithCancelCause(p.lifetime)
 	delivered := make(chan struct{}, 1)
 	context.AfterFunc(connected, func() {
-		defer cancel(errCallerLeft)
+		defer cancel(errCallerDisconnected)
 		select {
 		case <-delivered:
 		case <-time.After(limit()):
@@ -48,7 +48,7 @@ func (c *call) http1Cancellation() *cancellation {
 		if c.caller.reading.Err() == nil {
 			return shared
 		}
-		shared.cancel(errCallerLeft) // That may have happened already, so this call needs its own.
+		shared.cancel(errCallerDisconnected) // That may have happened already, so this call needs its own.
 	}
 	c.caller.cancellation = c.proxy.newCancellation(c.caller.reading, func() time.Duration { return stallTimeout })
 	return c.caller.cancellation

@@ -146,6 +146,6 @@ func (b *grpcBody) receive(scratch []byte) {
 func (c *call) grpcStatusAfter(cause error) http.Header {
 	instance := c.forMesh.Instance // HTTP/2 never goes to another host.
 	err := fmt.Errorf("response from instance %s of %s was interrupted: %w", instance.ID, instance.Service, cause)
-	c.logBreak(err)
+	c.logInterruptedResponse(err)
 	return c.caller.port.grpcStatus(outcome.OfRoundTrip(err).AsError())
 }

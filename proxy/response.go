@@ -178,7 +178,7 @@ func (c *call) upgrade(r *http.Response) error {
 
 // breakOff ends a response so that the caller does not take it for complete. It does not return.
 func (c *call) breakOff(cause error) {
-	c.logBreak(cause)
+	c.logInterruptedResponse(cause)
 	switch {
 	case c.in.ProtoMajor == 2: // net/http resets the stream.
 	// In HTTP/1.0, a close would look like the end of the body.
@@ -190,8 +190,8 @@ func (c *call) breakOff(cause error) {
 	panic(http.ErrAbortHandler)
 }
 
-// logBreak logs why a response broke off, unless its caller has left.
-func (c *call) logBreak(cause error) {
+// logInterruptedResponse logs why a response broke off, unless its caller has left.
+func (c *call) logInterruptedResponse(cause error) {
 	if c.in.Context().Err() == nil {
 		c.proxy.log.WarnContext(c.ctx, "upstream response interrupted",
 			"host", c.caller.hostFor(c.in), "error", cause)

@@ -43,16 +43,16 @@ func (c comparison) conflict(wanted *registry.Instance, isRegistered bool) error
 		if other.ID == wanted.ID {
 			return &ConflictError{Other: other}
 		}
-		if keepsOut(other, wanted, isRegistered) {
+		if takesPrecedence(other, wanted, isRegistered) {
 			err = &ConflictError{Other: other}
 		}
 	}
 	return err
 }
 
-// keepsOut reports whether somebody else's instance wins over the wanted one, which has the same
-// address and port. isRegistered means that the registry already has both.
-func keepsOut(other, wanted *registry.Instance, isRegistered bool) bool {
+// takesPrecedence reports whether somebody else's instance wins over the wanted one, which has the
+// same address and port. isRegistered means that the registry already has both.
+func takesPrecedence(other, wanted *registry.Instance, isRegistered bool) bool {
 	if IsCopy(other) && !IsCopy(wanted) {
 		return false
 	}

@@ -177,7 +177,7 @@ func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 		return Plan{{Action: Wait, Entry: e, Detail: e.Health.Output}}, false
 	case old == nil:
 		return Plan{{Action: Register, Entry: e, Detail: c.describeReplacedCopy(&e.Instance)}}, true
-	case healthy && !old.SameDocument(&e.Instance):
+	case healthy && !old.SameRegistration(&e.Instance):
 		detail := Difference(old.Normalize(), e.Instance)
 		changes = append(changes, Change{Action: Update, Entry: e, Detail: detail})
 	}

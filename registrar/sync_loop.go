@@ -136,7 +136,7 @@ type entryState struct {
 
 func stateOf(e Entry) entryState {
 	// Equal documents must give equal JSON, so remove the differences that
-	// [registry.Instance.SameDocument] ignores.
+	// [registry.Instance.SameRegistration] ignores.
 	instance := e.Instance.Clone()
 	instance.RegistrationID = ""
 	instance.DisplayName = ""
@@ -432,7 +432,7 @@ func (l *Loop) Metrics() []prometheus.Collector {
 		metric.Gauge("muster_sync_refused_entries",
 			"Number of source entries refused because they are invalid, unreadable or not permitted by the token.",
 			nil, count(&l.refused)),
-		metric.Gauge("muster_sync_list_age_seconds",
+		metric.Gauge("muster_sync_source_age_seconds",
 			"Seconds since the source was last listed successfully.", nil, age(&l.listedAt)),
 		metric.Gauge("muster_sync_registry_age_seconds",
 			"Seconds since the registry was last reconciled with the source.", nil, age(&l.comparedAt)),

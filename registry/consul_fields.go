@@ -65,10 +65,10 @@ type ConsulCheck struct {
 	DisableRedirects bool // if true, a redirect fails the check
 }
 
-// sameConsulDocument is the part of [Instance.SameDocument] for instances of Consul's API. The
-// order of their tags matters. So does the result of a static check, because Consul's catalog sets
-// that result with each registration.
-func (i *Instance) sameConsulDocument(other *Instance) bool {
+// sameConsulRegistration is the part of [Instance.SameRegistration] for instances of Consul's API.
+// The order of their tags matters. So does the result of a static check, because Consul's catalog
+// sets that result with each registration.
+func (i *Instance) sameConsulRegistration(other *Instance) bool {
 	if i.Consul == nil || other.Consul == nil {
 		return i.Consul == other.Consul
 	}

@@ -12,9 +12,9 @@
 //
 // Package client, the SDK for a Muster cluster, uses the same types and returns the same errors.
 //
-// The Muster server applies the same rules as a Registry. [Revision], [Instance.VerifyProcess], and
-// the LeaseIndex and Superseded fields are exported only for the server's use and may change in any
-// release.
+// The Muster server applies the same rules as a Registry. [Revision],
+// [Instance.CheckRegistrationID], and the LeaseIndex and Superseded fields are exported only for
+// the server's use and may change in any release.
 //
 // This package performs no I/O and starts no goroutines.
 package registry

@@ -42,9 +42,9 @@ func (c *Change) announce() {
 	close(c.done)
 }
 
-// Happened reports whether the change has occurred. It is guaranteed to be true by the time the
+// Occurred reports whether the change has occurred. It is guaranteed to be true by the time the
 // method that made the change returns. If c is nil, Happened returns false.
-func (c *Change) Happened() bool { return c != nil && c.happened.Load() }
+func (c *Change) Occurred() bool { return c != nil && c.happened.Load() }
 
 // Done returns a channel that is closed when the change occurs.
 func (c *Change) Done() <-chan struct{} { return c.done }

@@ -136,16 +136,16 @@ func ExampleCompileFilter() {
 func ExampleRegistry_Snapshot() {
 	reg := registry.New()
 	snapshot, next := reg.Snapshot("payments")
-	fmt.Println(len(snapshot.Instances), next.Happened())
+	fmt.Println(len(snapshot.Instances), next.Occurred())
 
 	if _, err := reg.Register(registry.Instance{
 		Service: "payments", ID: "p1", Address: "10.0.0.7", Port: 8080,
 	}); err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(next.Happened())
+	fmt.Println(next.Occurred())
 	snapshot, next = reg.Snapshot("payments")
-	fmt.Println(len(snapshot.Instances), next.Happened())
+	fmt.Println(len(snapshot.Instances), next.Occurred())
 	// Output:
 	// 0 false
 	// true

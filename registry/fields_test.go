@@ -153,13 +153,14 @@ func wantValidated[T any](t *testing.T, fields []sample.Field[T], validate func(
 
 func TestEveryFieldOfAnInstanceIsCompared(t *testing.T) {
 	for _, f := range sample.InstanceFields() {
-		switch same := f.Base.SameDocument(f.Changed); {
+		switch same := f.Base.SameRegistration(f.Changed); {
 		case same && f.InDocument():
 			t.Errorf("%s is not compared, so a registration that changes it has no effect: add it to "+
-				"Instance.SameDocument in registry/instance.go, or, if the registry sets it, to setByRegistry in %s",
+				"Instance.SameRegistration in registry/instance.go, or, if the registry sets it, "+
+				"to setByRegistry in %s",
 				f.Path, sampleFile)
 		case !same && !f.InDocument():
-			t.Errorf("%s is no part of the document, but Instance.SameDocument compares it: "+
+			t.Errorf("%s is no part of the document, but Instance.SameRegistration compares it: "+
 				"for a field of a check, add it to checkResult in registry/check.go", f.Path)
 		}
 	}
@@ -176,7 +177,7 @@ func TestRemovedPartMakesAnotherDocument(t *testing.T) {
 	} {
 		without := withAll.Clone()
 		remove(without)
-		if withAll.SameDocument(without) || without.SameDocument(&withAll) {
+		if withAll.SameRegistration(without) || without.SameRegistration(&withAll) {
 			t.Errorf("an instance without its %s has the same document, want another", part)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 const maxFilterSteps = 200_000
 
 // The cost of an expression is an upper bound for the work to match one instance that has
-// usualTags tags, and the most metadata and checks. Each comparison costs comparisonCost. A
+// typicalMaxTags tags, and the most metadata and checks. Each comparison costs comparisonCost. A
 // regular expression also costs the number of its instructions. maxFilterCost allows a regular
 // expression of 50 characters for each tag, but not two nested loops over the tags.
 const (
@@ -42,7 +42,7 @@ func (c *filterCost) add(e any, times int) error {
 		return c.add(e.Right, times)
 	case *grammar.CollectionExpression:
 		lengths := map[string]int{"checks": MaxChecks, "headers": maxHeaders}
-		length := cmp.Or(lengths[e.Selector.Path[len(e.Selector.Path)-1]], max(usualTags, maxMetadata))
+		length := cmp.Or(lengths[e.Selector.Path[len(e.Selector.Path)-1]], max(typicalMaxTags, maxMetadata))
 		return c.add(e.Inner, min(times*length, maxFilterCost))
 	case *grammar.MatchExpression:
 		instructions := 0

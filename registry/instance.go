@@ -42,7 +42,8 @@ type Instance struct {
 	Identity bool `json:"identity,omitempty" bexpr:"identity"`
 
 	// DisplayName is the service name as originally registered. It is set only if that name
-	// contained uppercase letters, and is intended for display only; see [Instance.Spelling].
+	// contained uppercase letters, and is intended for display only; see
+	// [Instance.DisplayService].
 	DisplayName string `json:"display_name,omitempty" bexpr:"-"`
 
 	// RegistrationID is an optional random string that identifies the process that registered the
@@ -92,9 +93,9 @@ type Instance struct {
 	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API
 }
 
-// Spelling returns the service name with the capitalization that the instance was registered with.
-// To compare names, use the Service field instead.
-func (i *Instance) Spelling() string { return cmp.Or(i.DisplayName, i.Service) }
+// DisplayService returns the service name with the capitalization that the instance was
+// registered with. To compare names, use the Service field instead.
+func (i *Instance) DisplayService() string { return cmp.Or(i.DisplayName, i.Service) }
 
 // Clone returns a deep copy of i.
 func (i *Instance) Clone() *Instance {
@@ -207,11 +208,11 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// SameDocument reports whether i and other are equal in all client-supplied fields. Both must be
+// SameRegistration reports whether i and other are equal in all client-supplied fields. Both must be
 // normalized or come from a registry. The registration ID, the display name, and the order of tags
 // and checks are ignored. For instances registered through Consul's API, tag order is significant,
 // as is the result of any check whose status can only be set by a registration.
-func (i *Instance) SameDocument(other *Instance) bool {
+func (i *Instance) SameRegistration(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&
 		i.Address == other.Address &&
@@ -223,7 +224,7 @@ func (i *Instance) SameDocument(other *Instance) bool {
 		maps.Equal(i.Metadata, other.Metadata) &&
 		i.Lease.sameDefinition(other.Lease) &&
 		sameSet(i.Checks, other.Checks, Check.SameDefinition) &&
-		i.sameConsulDocument(other)
+		i.sameConsulRegistration(other)
 }
 
 // Lease requires a client to send periodic heartbeats for its instance. If no heartbeat arrives

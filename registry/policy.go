@@ -146,8 +146,8 @@ func (i *Instance) Version() string { return i.Metadata["version"] }
 // remaining traffic is shared by the instances of all unlisted versions.
 type Split map[string]float64
 
-// Rest returns the percentage of traffic that remains for unlisted versions.
-func (s Split) Rest() float64 {
+// UnlistedShare returns the percentage of traffic that remains for unlisted versions.
+func (s Split) UnlistedShare() float64 {
 	hundredths := 10_000.0 // Whole numbers add up without rounding errors.
 	for _, share := range s {
 		hundredths -= math.Round(share * 100)
@@ -162,12 +162,12 @@ func (s Split) Lists(version string) bool {
 }
 
 // Share returns the percentage of traffic assigned to version. For an unlisted version, it returns
-// [Split.Rest].
+// [Split.UnlistedShare].
 func (s Split) Share(version string) float64 {
 	if share, listed := s[version]; listed {
 		return share
 	}
-	return s.Rest()
+	return s.UnlistedShare()
 }
 
 // String formats the split in the form "2.3=0% 2.4=5%".

@@ -24,7 +24,7 @@ type Query struct {
 func (q Query) Validate() error {
 	switch q.Status {
 	case "", Healthy, Unhealthy, Unknown, StatusAny:
-		if err := validateCount("tag", len(q.Tags), usualTags); err != nil {
+		if err := validateCount("tag", len(q.Tags), typicalMaxTags); err != nil {
 			return err
 		}
 		return validateCount("meta", len(q.Metadata), maxMetadata)

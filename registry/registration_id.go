@@ -21,9 +21,9 @@ func (i *Instance) Supersedes(registrationID string) bool {
 	return registrationID != i.RegistrationID
 }
 
-// VerifyProcess returns an error that matches [ErrSuperseded] if [Instance.Supersedes] reports true
-// for registrationID. The error message includes the address of the newer process.
-func (i *Instance) VerifyProcess(registrationID string) error {
+// CheckRegistrationID returns an error that matches [ErrSuperseded] if [Instance.Supersedes]
+// reports true for registrationID. The error message includes the address of the newer process.
+func (i *Instance) CheckRegistrationID(registrationID string) error {
 	if i.Supersedes(registrationID) {
 		return superseded(i)
 	}

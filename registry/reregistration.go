@@ -18,7 +18,7 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 
 	isLive := old != nil && !old.Expired
 	sameProcess := isLive && old.RegistrationID == i.RegistrationID
-	if sameProcess && old.SameDocument(&i) {
+	if sameProcess && old.SameRegistration(&i) {
 		// The new spelling is stored, although watchers do not see it. Otherwise a tool that
 		// compares what it reads with what it wants would register again and again.
 		if old.DisplayName != i.DisplayName {

@@ -29,8 +29,8 @@ func RolloutStates() []RolloutState {
 // Accepted reports whether a version in this state belongs to the baseline.
 func (s RolloutState) Accepted() bool { return s == RolloutPromoted || s == RolloutSkipped }
 
-// Words returns the state in human-readable form, such as "rolled back".
-func (s RolloutState) Words() string { return strings.ReplaceAll(string(s), "_", " ") }
+// Label returns the state in human-readable form, such as "rolled back".
+func (s RolloutState) Label() string { return strings.ReplaceAll(string(s), "_", " ") }
 
 const (
 	// DefaultRolloutDuration is the value to which 'muster rollout enable' sets
@@ -45,7 +45,7 @@ const (
 	// ended.
 	RolloutGracePeriod = 30 * time.Second
 
-	allCalls = 100 // in percent
+	fullShare = 100 // in percent
 )
 
 // Rollout records the automatic rollout of one version of a service.
@@ -79,10 +79,10 @@ func (r *Rollout) Share(canaryWeight, baselineWeight int) float64 {
 	case canaryWeight == 0:
 		return 0
 	case baselineWeight == 0:
-		return allCalls
+		return fullShare
 	}
-	hundredths := math.Floor(100 * allCalls * float64(canaryWeight) / float64(canaryWeight+baselineWeight))
-	return min(hundredths/100, cmp.Or(r.Cap, allCalls))
+	hundredths := math.Floor(100 * fullShare * float64(canaryWeight) / float64(canaryWeight+baselineWeight))
+	return min(hundredths/100, cmp.Or(r.Cap, fullShare))
 }
 
 // Rollouts holds one record for each known version of a service, ordered by when the rollout

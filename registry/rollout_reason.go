@@ -8,17 +8,17 @@ type RolloutReason struct {
 	// Canary and Baseline hold the statistics observed by the leader. The values that were compared
 	// may cover only the most recent calls. Both fields are zero if the rollout was ended by an
 	// operator or superseded by another version.
-	Canary   RolloutFigures `json:"canary,omitzero"`
-	Baseline RolloutFigures `json:"baseline,omitzero"`
+	Canary   RolloutStats `json:"canary,omitzero"`
+	Baseline RolloutStats `json:"baseline,omitzero"`
 
 	// SupersededBy is the newer version that ended the rollout. It is set only if Code is
 	// [VerdictSuperseded].
 	SupersededBy string `json:"superseded_by,omitempty"`
 }
 
-// RolloutFigures holds the statistics for either the canary or the baseline during a rollout. Only
+// RolloutStats holds the statistics for either the canary or the baseline during a rollout. Only
 // the first try of each call is counted.
-type RolloutFigures struct {
+type RolloutStats struct {
 	Calls        uint64 `json:"calls"`
 	Successful   uint64 `json:"successful"`    // calls with a status below 400
 	Failed       uint64 `json:"failed"`        // calls with a 5xx or 429 status, or with no response

@@ -37,8 +37,8 @@ const (
 	maxTagBytes      = 4_096
 	maxTotalTagBytes = 64 << 10
 
-	// usualTags is more than nearly all instances have. It limits the tags in a query.
-	usualTags = 64
+	// typicalMaxTags is more than nearly all instances have. It limits the tags in a query.
+	typicalMaxTags = 64
 
 	maxMetadata           = 64 // pairs
 	maxMetadataKeyBytes   = 128
@@ -72,9 +72,9 @@ const (
 // Validate checks whether the instance is valid for registration and returns an [InvalidError] for
 // the first invalid field. The instance must already be normalized with [Instance.Normalize].
 func (i *Instance) Validate() error {
-	if FoldName(i.Spelling()) != i.Service {
+	if FoldName(i.DisplayService()) != i.Service {
 		return invalid("service", "is not normalized: %.130q must be the lowercase form of %.130q",
-			i.Service, i.Spelling())
+			i.Service, i.DisplayService())
 	}
 	if err := validateName("service", i.Service); err != nil {
 		return err

@@ -76,7 +76,7 @@ func (s Split) validate() error {
 			return invalid(field, "must be a percentage between 0 and 100 in increments of 0.01, not %g", share)
 		}
 	}
-	if rest := s.Rest(); rest < 0 {
+	if rest := s.UnlistedShare(); rest < 0 {
 		return invalid("split", "shares must add up to at most 100 percent, not %.5g", 100-rest)
 	}
 	return nil
@@ -85,7 +85,7 @@ func (s Split) validate() error {
 // validShare reports whether a share is 0 to 100 percent in steps of 0.01.
 // It is false for NaN and for -0.
 func validShare(share float64) bool {
-	inRange := !math.Signbit(share) && share <= allCalls
+	inRange := !math.Signbit(share) && share <= fullShare
 	rounded := math.Round(share*100) / 100
 	return inRange && rounded == share
 }

@@ -228,7 +228,7 @@ func (n *testNode) changeRollouts(service string) {
 }
 
 func (n *testNode) promote(service string) {
-	figures := registry.RolloutFigures{
+	figures := registry.RolloutStats{
 		Calls: 1, Successful: 2, Failed: 3, Stalled: 4, ClientErrors: 5, Crashes: 6, Median: 7, P90: 8,
 	}
 	_, err := RaftLog{n.member}.Propose(n.t.Context(), fsm.DecideRollout{
@@ -251,7 +251,7 @@ func (n *testNode) changeInstances(service string) {
 		"tags": ["a", "b"], "metadata": {"k": "v", "l": "ü"},
 		"lease": {"ttl": "23h", "deregister_after": "22h"}, "registration_id": "second"}`
 	n.request(200, "PUT "+path+"full", full, "If-Match", version("full"))
-	n.request(200, "PUT "+path+"full?again=true", full)
+	n.request(200, "PUT "+path+"full?reregister=true", full)
 	n.request(200, "PUT "+path+"full/health",
 		`{"status": "unhealthy", "output": "reported", "registration_id": "second"}`)
 	n.request(200, "PUT "+path+"full/maintenance", `{"enabled": true, "reason": "registered"}`)

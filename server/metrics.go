@@ -23,7 +23,7 @@ func (s *Server) registerMetrics() error {
 			func() float64 { return 1 }),
 		metric.Gauge("muster_start_time_seconds", "Start time of this node, in seconds since the Unix epoch.", nil,
 			func() float64 { return float64(s.member.StartedAt().UnixMilli()) / 1000 }),
-		metric.Gauge("muster_leader", "Whether this node is the Raft leader (1) or not (0).", nil,
+		metric.Gauge("muster_is_leader", "Whether this node is the Raft leader (1) or not (0).", nil,
 			func() float64 { return metric.Bool(s.member.IsLeader()) }),
 		metric.Counter("muster_elections_total", "Number of leader changes seen by this node.", nil,
 			s.member.Elections),
@@ -39,10 +39,10 @@ func (s *Server) registerMetrics() error {
 			func() float64 { return float64(s.disk.Latest().Reserve) }),
 		metric.Gauge("muster_disk_low", "1 if this node is rejecting writes because its disk is nearly full.", nil,
 			func() float64 { return metric.Bool(s.disk.Latest().Low) }),
-		metric.Gauge("muster_log_bytes", "Total size of the entries in the Raft log, in bytes.", nil,
+		metric.Gauge("muster_raft_log_bytes", "Total size of the entries in the Raft log, in bytes.", nil,
 			func() float64 { return float64(s.member.LogBytes()) }),
 
-		metric.Gauge("muster_state_disagreeing_voters",
+		metric.Gauge("muster_state_hash_mismatches",
 			"Number of voters whose state hash differed from this node's at the last comparison.", nil,
 			func() float64 { return float64(s.stateChecker.disagreeing.Load()) }),
 		metric.Gauge("muster_state_corrupted", "1 for an hour after this node's state was found to be corrupted.", nil,
@@ -58,7 +58,7 @@ func (s *Server) registerMetrics() error {
 			func() float64 { return float64(s.checker.Stats().Running) }),
 		metric.Gauge("muster_checks_waiting", "Number of health checks queued behind the concurrency limit.", nil,
 			func() float64 { return float64(s.checker.Stats().Waiting) }),
-		metric.Counter("muster_check_results_total",
+		metric.Counter("muster_check_reports_total",
 			"Number of health check status changes that this node reported to the leader.", nil,
 			s.checker.Reports),
 		metric.Counter("muster_check_confirmations_total",
@@ -67,7 +67,7 @@ func (s *Server) registerMetrics() error {
 		metric.Gauge("muster_check_isolated",
 			"1 if this node cannot reach several instances that other nodes can.", nil,
 			func() float64 { return metric.Bool(s.checker.Isolated()) }),
-		metric.Counter("muster_check_decisions_total", "Number of health check changes committed as leader.", nil,
+		metric.Counter("muster_check_status_changes_total", "Number of health check changes committed as leader.", nil,
 			s.evaluator.Changes),
 		metric.Counter("muster_check_preserved_total",
 			"Number of health check timeouts ignored because too many checks timed out at once.", nil,
@@ -85,11 +85,11 @@ func (s *Server) registerMetrics() error {
 			func() uint64 { return s.checker.Outcomes(outcome) }))
 	}
 	for to := range history.NumConditions {
-		for rule := history.Rule(1); rule < history.NumRules; rule++ {
-			labels := prometheus.Labels{"to": to.String(), "rule": rule.String()}
-			metrics = append(metrics, metric.Counter("muster_transitions_total",
+		for cause := history.CauseCode(1); cause < history.NumCauses; cause++ {
+			labels := prometheus.Labels{"to": to.String(), "cause": cause.String()}
+			metrics = append(metrics, metric.Counter("muster_instance_transitions_total",
 				"Number of instance state transitions. All nodes count the same transitions.", labels,
-				func() uint64 { return s.machine.TransitionCount(to, rule) }))
+				func() uint64 { return s.machine.TransitionCount(to, cause) }))
 		}
 	}
 	for limit, count := range s.member.Refusals() {

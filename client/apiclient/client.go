@@ -54,10 +54,10 @@ type Client struct {
 
 // Options configure a [Client]. Only Addresses is required.
 type Options struct {
-	Addresses []string // see [New]
-	Scatter   bool     // shuffle the addresses, so that many clients spread over the nodes
-	Pinned    bool     // use no other addresses, and do not hedge; see [Client.Pin]
-	Session   bool     // reads never show older data than the client has already seen, on any node
+	Addresses    []string // see [New]
+	ShuffleNodes bool     // shuffle the addresses, so that many clients spread over the nodes
+	Pinned       bool     // use no other addresses, and do not hedge; see [Client.Pin]
+	Session      bool     // reads never show older data than the client has already seen, on any node
 
 	// ShortLived is for a command that exits after a few calls. Such a client sends all calls to one
 	// node instead of sending writes to the leader, so the next command reads them at the same
@@ -140,7 +140,7 @@ func newClient(o Options, credentials *credentials, configured []*url.URL) (*Cli
 	if len(*nodes) == 0 {
 		return nil, errors.New("no node address specified")
 	}
-	if o.Scatter {
+	if o.ShuffleNodes {
 		rand.Shuffle(len(*nodes), func(i, j int) { (*nodes)[i], (*nodes)[j] = (*nodes)[j], (*nodes)[i] })
 	}
 	if configured == nil {
@@ -258,9 +258,9 @@ func (c *Client) roundTripWith(
 	response, err := c.http.Do(r)
 	switch {
 	case err != nil && !conn.connected.Load():
-		return nil, &notSentError{c.nameProxy(r, rootCause(ctx, err))}
+		return nil, &notSentError{c.wrapProxyError(r, rootCause(ctx, err))}
 	case err != nil:
-		return nil, c.nameProxy(r, noResponse(ctx, node, call, err))
+		return nil, c.wrapProxyError(r, noResponse(ctx, node, call, err))
 	}
 	defer func() {
 		_ = response.Body.Close()
@@ -274,7 +274,7 @@ func (c *Client) roundTripWith(
 	if response.StatusCode >= 200 && response.StatusCode <= 299 {
 		err = read(response)
 	} else {
-		err = c.nameProxy(r, readError(ctx, node, call, response))
+		err = c.wrapProxyError(r, readError(ctx, node, call, response))
 	}
 	if !errors.Is(context.Cause(ctx), errOvertaken) && (err == nil || !isNodeFailure(call, err)) {
 		leader := response.Header.Get(api.HeaderLeader)

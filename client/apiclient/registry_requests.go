@@ -130,10 +130,10 @@ func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 // Fields that the server owns, such as the status, are not sent.
 func Register(i registry.Instance) Call[registry.Instance] {
 	if i.ID == "" {
-		r := write(http.MethodPost, api.PathInstances(i.Spelling()), registrationOf(i))
+		r := write(http.MethodPost, api.PathInstances(i.DisplayService()), registrationOf(i))
 		return validated(r, isInstance(i.Service, ""))
 	}
-	r := write(http.MethodPut, api.PathInstance(i.Spelling(), i.ID), registrationOf(i))
+	r := write(http.MethodPut, api.PathInstance(i.DisplayService(), i.ID), registrationOf(i))
 	return validated(r, isInstance(i.Service, i.ID))
 }
 
@@ -149,7 +149,7 @@ func ReplaceUnchanged(stored, document registry.Instance) Call[registry.Instance
 // [api.CodeSuperseded] if an instance has another registration ID than its operation.
 func BatchOwn(operations []api.BatchOperation) Call[api.BatchResponse] {
 	r := write(http.MethodPost, api.PathBatch, api.BatchRequest{Operations: operations})
-	return Again(validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }))
+	return Reregister(validated(r, func(r api.BatchResponse) bool { return len(r.Results) == len(operations) }))
 }
 
 // Deregister deregisters an instance. If drain is not 0, the node responds when all acknowledging

@@ -56,9 +56,10 @@ func WithKey[T any](c Call[T], key string) Call[T] {
 	return c
 }
 
-// Again returns a registration with [api.ParamAgain], which does not supersede another process.
-func Again[T any](c Call[T]) Call[T] {
-	c.request.query = url.Values{api.ParamAgain: {"true"}}
+// Reregister returns a registration with [api.ParamReregister], which does not supersede another
+// process.
+func Reregister[T any](c Call[T]) Call[T] {
+	c.request.query = url.Values{api.ParamReregister: {"true"}}
 	return c
 }
 

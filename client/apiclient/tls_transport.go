@@ -185,10 +185,10 @@ func explainTLS(err error) error {
 	}
 }
 
-// nameProxy adds the proxy of a request to its error, unless a node has sent the error. The proxy
-// usually comes from the environment, so the user may not know of it and would look for the fault
-// at the node.
-func (c *Client) nameProxy(r *http.Request, err error) error {
+// wrapProxyError adds the proxy of a request to its error, unless a node has sent the error. The
+// proxy usually comes from the environment, so the user may not know of it and would look for the
+// fault at the node.
+func (c *Client) wrapProxyError(r *http.Request, err error) error {
 	problem, _ := errors.AsType[*api.Problem](err)
 	sentByNode := problem != nil && problem.Code != ""
 	if c.base == nil || c.base.Proxy == nil || sentByNode {

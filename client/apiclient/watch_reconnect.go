@@ -78,7 +78,7 @@ func (w WatchRequest) request(after Position) request {
 		query.Add(api.ParamService, service)
 	}
 	for _, service := range w.Joining {
-		query.Add(api.ParamJoin, service)
+		query.Add(api.ParamNewService, service)
 	}
 	if w.Checksum {
 		query.Set(api.ParamChecksum, "true")

@@ -17,7 +17,7 @@ const pushbackTrailer = "grpc-retry-pushback-ms"
 
 // judge returns the outcome of a try. The deadline is that of the caller, or zero.
 func judge(info *balancer.DoneInfo, start, deadline time.Time, isStream bool) outcome.Outcome {
-	isLongStream := isStream && time.Since(start) >= lb.FairTime
+	isLongStream := isStream && time.Since(start) >= lb.MinResponseWait
 	code := status.Code(info.Err)
 	o := outcome.OfGRPC(strconv.Itoa(int(code)), len(info.Trailer[pushbackTrailer]) > 0)
 	o.Err = info.Err

@@ -135,7 +135,7 @@ func (c *call) run() (*http.Response, error) {
 // there is no instance to try.
 func (c *call) tryNextInstance() (*try, error) {
 	t, err := c.startTry()
-	if c.maySecondRoundHelp(err) {
+	if c.shouldStartSecondRound(err) {
 		c.tried.Reset()
 		c.lastRound = true
 		t, err = c.startTry()
@@ -155,9 +155,9 @@ func (c *call) tryNextInstance() (*try, error) {
 	return t, nil
 }
 
-// maySecondRoundHelp reports whether the call has run out of instances for the first time. Each may
-// then be tried once more, so that a service with a single instance gets a retry too.
-func (c *call) maySecondRoundHelp(err error) bool {
+// shouldStartSecondRound reports whether the call has run out of instances for the first time. Each
+// may then be tried once more, so that a service with a single instance gets a retry too.
+func (c *call) shouldStartSecondRound(err error) bool {
 	isFirstRound := !c.lastRound && c.tried.Len() > 0
 	noneLeft := errors.Is(err, lb.ErrAllTried) || errors.Is(err, breaker.ErrOpen)
 	return isFirstRound && noneLeft
@@ -186,12 +186,12 @@ func (c *call) claimRetry(last *try) bool {
 		return false
 	case c.maxRetries == 0, c.isOver():
 		return false
-	case !last.sent && last.outcome.IsAboutIdentity():
+	case !last.sent && last.outcome.IsIdentityFailure():
 		c.lastRound = true
-		return c.tries < maxRefusedTries && c.body.takeBack()
+		return c.tries < maxRefusedTries && c.body.reclaim()
 	case !last.sent: // That was no load for the service, so the retry is free, whatever the method.
-		return c.body.takeBack()
-	case last.leavesResend && c.retriesLeft() > 0: // Like a resend, this needs no budget.
+		return c.body.reclaim()
+	case last.resendAsRetry && c.retriesLeft() > 0: // Like a resend, this needs no budget.
 		c.retries.Add(1)
 		c.needsNewConn = true
 		return true
@@ -199,7 +199,7 @@ func (c *call) claimRetry(last *try) bool {
 		return false
 	case !c.idempotent, c.retriesLeft() <= 0:
 		return false
-	case !c.body.takeBack():
+	case !c.body.reclaim():
 		return false
 	case !c.spendBudget():
 		c.notRetried = errors.New("retry budget exhausted")
@@ -222,7 +222,7 @@ func (t *try) isCanaryError() bool {
 
 // cancelRetry is called if a retry was allowed, but has found no instance.
 func (c *call) cancelRetry(last *try, err error) {
-	if last.sent && !last.leavesResend {
+	if last.sent && !last.resendAsRetry {
 		c.service.budget.refund()
 	}
 	if errors.Is(err, breaker.ErrOpen) {
@@ -239,7 +239,7 @@ const maxResends = 3
 func (c *call) claimResend(t *try, failure outcome.Outcome) bool {
 	switch {
 	case errors.Is(failure.Err, pool.ErrStale): // Nothing was sent.
-		return t.conn.Reused && c.body.takeBack()
+		return t.conn.Reused && c.body.reclaim()
 
 	case failure.Cause == outcome.StreamRefused:
 		// The instance may be shutting down, so the first try leaves the request to another one.
@@ -248,7 +248,7 @@ func (c *call) claimResend(t *try, failure outcome.Outcome) bool {
 			return false
 		}
 		t.resends++
-		return c.body.takeBack()
+		return c.body.reclaim()
 
 	case failure.IsClosedWithoutResponse():
 		wasKeptAlive := t.conn.Reused && !t.conn.Multiplexed()
@@ -259,7 +259,7 @@ func (c *call) claimResend(t *try, failure outcome.Outcome) bool {
 		// If no timeout explains the close, the instance may be dying. Its port accepts connections for
 		// a moment longer, so a resend would waste the only retry.
 		if !t.conn.WasIdle && c.retriesLeft() > 0 {
-			t.leavesResend = true
+			t.resendAsRetry = true
 			return false
 		}
 		t.resends++

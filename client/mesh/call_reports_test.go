@@ -42,7 +42,7 @@ func TestReportedResults(t *testing.T) {
 		return func(w http.ResponseWriter, r *http.Request) {
 			w.Header()["Content-Length"] = length
 			_ = http.NewResponseController(w).Flush()
-			time.Sleep(2 * lb.FairTime)
+			time.Sleep(2 * lb.MinResponseWait)
 			next(w, r)
 		}
 	}

@@ -133,7 +133,7 @@ func (g *hedgeGroup) run() {
 			case g.best.response != nil:
 				due = nil // The service is failing, not slow. Retries handle that.
 				g.best.prefetchResponse()
-			case !t.sent && !t.outcome.IsAboutIdentity():
+			case !t.sent && !t.outcome.IsIdentityFailure():
 				due = g.replaceHedge()
 			}
 		}

@@ -42,7 +42,7 @@ func (t *try) interruption() error {
 func (t *try) causeOfInterruption(err error) outcome.Cause {
 	canceled := errors.Is(t.call.ended(), context.Canceled)
 	switch {
-	case errors.Is(err, errLost):
+	case errors.Is(err, errLostRace):
 		return outcome.Lost
 	case errors.Is(err, errTryTimeout) && t.call.options.tryTimeout != nil:
 		return outcome.Deadline // The short timeout of one call must not open the breaker for all calls.

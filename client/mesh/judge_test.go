@@ -144,7 +144,7 @@ func TestRestartBreaksStreams(t *testing.T) {
 			}
 			bodies = append(bodies, r.Body)
 		}
-		time.Sleep(lb.FairTime)
+		time.Sleep(lb.MinResponseWait)
 		server.CloseClientConnections()
 		for _, b := range bodies {
 			if _, err := io.ReadAll(b); err == nil {

@@ -97,9 +97,9 @@ func wrongLength(declared int64) error {
 	return fmt.Errorf("body length does not match ContentLength (%d bytes)", declared)
 }
 
-// takeBack reports whether another try can have a body.
+// reclaim reports whether another try can have a body.
 // If so, an earlier try can no longer begin to read the original.
-func (b *requestBody) takeBack() bool {
+func (b *requestBody) reclaim() bool {
 	if b.borrower == nil {
 		return true
 	}

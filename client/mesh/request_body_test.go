@@ -25,7 +25,7 @@ func TestUnreadBodyIsBorrowedAgain(t *testing.T) {
 	b := newTestBody(source, nil)
 	first, _ := b.next()
 	first.Close()
-	if source.closed.Load() || !b.takeBack() {
+	if source.closed.Load() || !b.reclaim() {
 		t.Fatal("the original was closed with the first try")
 	}
 	second, err := b.next()
@@ -38,7 +38,7 @@ func TestUnreadBodyIsBorrowedAgain(t *testing.T) {
 	if got, err := io.ReadAll(second); string(got) != "ten" || err != nil {
 		t.Errorf("got %q, %v, want the body ten", got, err)
 	}
-	if b.takeBack() {
+	if b.reclaim() {
 		t.Error("a used body is available")
 	}
 	b.close()

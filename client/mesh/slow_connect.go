@@ -19,7 +19,7 @@ const (
 // never is an infinite delay.
 const never = time.Duration(1<<63 - 1)
 
-var errLost = errors.New("canceled in favor of a faster try")
+var errLostRace = errors.New("canceled in favor of a faster try")
 
 // slowAfter returns the time after which a step that began at start is slow.
 func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.Duration {
@@ -33,10 +33,10 @@ func halfTime(start, end time.Time) time.Duration { return max(end.Sub(start)/2,
 
 // contender is what a try needs to run beside others of its call.
 type contender struct {
-	ctx      context.Context
-	cancel   context.CancelCauseFunc
-	slowAt   time.Time     // when its current step becomes slow
-	patience time.Duration // how long it may connect until another try starts
+	ctx           context.Context
+	cancel        context.CancelCauseFunc
+	slowAt        time.Time     // when its current step becomes slow
+	slowThreshold time.Duration // how long it may connect until another try starts
 }
 
 func (c *contender) asContender() *contender { return c }
@@ -48,7 +48,7 @@ func (c *contender) loseTo(winner *contender) {
 	if c.isSlow() && !winner.isSlow() {
 		c.cancel(errTryTimeout)
 	} else {
-		c.cancel(errLost)
+		c.cancel(errLostRace)
 	}
 }
 
@@ -75,7 +75,7 @@ func connectFirst[T connector](first T, startAnother func() (T, bool)) T {
 	var due <-chan time.Time
 	run := func(t T) {
 		running = append(running, t)
-		due = time.After(t.asContender().patience)
+		due = time.After(t.asContender().slowThreshold)
 		go func() { results <- result{t, t.connect()} }()
 	}
 	endOthers := func(winner T) {
@@ -96,7 +96,7 @@ func connectFirst[T connector](first T, startAnother func() (T, bool)) T {
 		case r := <-results:
 			running = slices.DeleteFunc(running, func(t T) bool { return t == r.try })
 			failure, failed := outcome.Find(r.err)
-			othersMaySucceed := len(running) > 0 && !failure.IsAboutIdentity()
+			othersMaySucceed := len(running) > 0 && !failure.IsIdentityFailure()
 			if !failed || !othersMaySucceed {
 				endOthers(r.try)
 				return r.try
@@ -113,11 +113,11 @@ func (c *call) planConnecting(t *try) {
 	now := time.Now()
 	slow := c.slowAfter(now, slowConnection)
 	t.slowAt = now.Add(slow)
-	t.patience = never
+	t.slowThreshold = never
 	if c.maxRetries > 0 {
-		t.patience = slow
+		t.slowThreshold = slow
 	}
 	if c.hedging != nil && c.canHedge() {
-		t.patience = min(t.patience, c.hedging.After)
+		t.slowThreshold = min(t.slowThreshold, c.hedging.After)
 	}
 }

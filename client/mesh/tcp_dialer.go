@@ -118,7 +118,7 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 		if last.conn != nil {
 			return last.conn, nil
 		}
-		if last.outcome.IsAboutIdentity() && query.Tried.Len() >= maxRefusedTries {
+		if last.outcome.IsIdentityFailure() && query.Tried.Len() >= maxRefusedTries {
 			break
 		}
 	}
@@ -159,8 +159,8 @@ func (d *Dialer) startTry(ctx context.Context, network, service string, query lb
 		start:   time.Now(),
 	}
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
-	t.patience = slowAfter(ctx, t.start, slowConnection)
-	t.slowAt = t.start.Add(t.patience)
+	t.slowThreshold = slowAfter(ctx, t.start, slowConnection)
+	t.slowAt = t.start.Add(t.slowThreshold)
 	query.Tried.Add(cmp.Or(picked.Instance().ID, addressOf(picked.Instance())))
 	return t, nil
 }
@@ -199,10 +199,10 @@ func (t *dialTry) judge(err error) outcome.Outcome {
 	interruption := context.Cause(t.ctx)
 	wasInterrupted := interruption != nil || o.Cause == outcome.Timeout
 	switch {
-	case !wasInterrupted, o.IsAboutIdentity():
-	case errors.Is(interruption, errLost):
+	case !wasInterrupted, o.IsIdentityFailure():
+	case errors.Is(interruption, errLostRace):
 		o.Cause = outcome.Lost
-	case errors.Is(interruption, errTryTimeout), time.Since(t.start) >= lb.FairTime:
+	case errors.Is(interruption, errTryTimeout), time.Since(t.start) >= lb.MinResponseWait:
 		o.Cause = outcome.Timeout
 	case errors.Is(t.ctx.Err(), context.Canceled):
 		o.Cause = outcome.Canceled

@@ -228,7 +228,7 @@ func (t *telemetry) endTry(try *try, last outcome.Outcome) {
 		t.duration.Record(try.ctx, time.Since(try.start).Seconds(), metric.WithAttributes(attrs...))
 	}
 	if last.Cause == outcome.Lost {
-		try.span.AddEvent(errLost.Error())
+		try.span.AddEvent(errLostRace.Error())
 	}
 	endSpan(try.span, try.response, last.Err, failure)
 }

@@ -41,7 +41,7 @@ type try struct {
 	sent    bool     // whether the instance may have received the request on the last connection
 	resends int
 
-	leavesResend bool // whether a retry at another instance is to stand in for a resend
+	resendAsRetry bool // whether a retry at another instance is to stand in for a resend
 
 	// Set by the third step, or by a failure.
 	response     *http.Response  // can be nil
@@ -158,7 +158,7 @@ func (t *try) setConnection(conn pool.Lease) {
 }
 
 // discard ends a try that has got its connection later than another one.
-func (t *try) discard() { t.fail(t.judgeError(errLost)) }
+func (t *try) discard() { t.fail(t.judgeError(errLostRace)) }
 
 // send is the second step. Afterwards, the try has its response headers, has ended, or needs another
 // connection for a resend.
@@ -260,7 +260,7 @@ func (t *try) fail(failure outcome.Outcome) {
 // hasWaitedInVain reports whether the instance had enough time for a response.
 func (t *try) hasWaitedInVain() bool {
 	if t.outcome.Cause == outcome.Deadline {
-		return time.Since(t.start) >= lb.FairTime
+		return time.Since(t.start) >= lb.MinResponseWait
 	}
 	return t.outcome.Cause == outcome.Timeout
 }

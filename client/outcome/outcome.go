@@ -63,9 +63,9 @@ const (
 	Lost          Cause = "lost" // another try was faster
 )
 
-// meanings says what each cause means. The balancer asks whether the instance is at fault, and a
-// call report whether the caller got what it asked for.
-var meanings = map[Cause]struct {
+// classifications says what each cause means. The balancer asks whether the instance is at fault,
+// and a call report whether the caller got what it asked for.
+var classifications = map[Cause]struct {
 	balancer lb.Result
 	report   api.Result // empty if the try says nothing about the service
 	detail   string     // the default of [Outcome.Detail]
@@ -125,8 +125,8 @@ func (o Outcome) IsClosedWithoutResponse() bool {
 	return o.Cause == ConnectionBroken && !errors.Is(o.Err, io.ErrUnexpectedEOF)
 }
 
-// IsAboutIdentity reports whether the try has failed because of who the caller is.
-func (o Outcome) IsAboutIdentity() bool { return o.Cause == AccessDenied || o.Cause == NoCertificate }
+// IsIdentityFailure reports whether the try has failed because of who the caller is.
+func (o Outcome) IsIdentityFailure() bool { return o.Cause == AccessDenied || o.Cause == NoCertificate }
 
 // IsTimeout reports whether the time was over before the response was complete.
 func (o Outcome) IsTimeout() bool {
@@ -140,12 +140,12 @@ func (o Outcome) IsTimeout() bool {
 
 // ForBalancer returns what the try says about its instance.
 func (o Outcome) ForBalancer() lb.Outcome {
-	return lb.Outcome{Result: meanings[o.Cause].balancer, Err: o.Err, NoConnection: o.NoConnection}
+	return lb.Outcome{Result: classifications[o.Cause].balancer, Err: o.Err, NoConnection: o.NoConnection}
 }
 
 // ForReport returns how the try counts in the call reports.
 func (o Outcome) ForReport() traffic.Outcome {
-	meaning := meanings[o.Cause]
+	meaning := classifications[o.Cause]
 	if o.NoConnection && o.IsTimeout() {
 		meaning.detail = "timeout while connecting"
 	}

@@ -183,7 +183,7 @@ func (n *Node) handleLeaderGone(ctx context.Context, l leaderTerm) (pollResponse
 		Term:      max(n.raft.CurrentTerm(), n.candidateTerm.Load()),
 		LastTerm:  workaround.LastTerm(n.raft),
 		LastIndex: n.raft.LastIndex(),
-		StaysOut:  n.resignation.staysOut.Load(),
+		StaysOut:  n.resignation.declinesLeadership.Load(),
 		NoLeader:  noLeader,
 	}, nil
 }

@@ -121,7 +121,7 @@ func (c leaderCall) run(ctx context.Context) error {
 			if ctx.Err() != nil && errors.Is(err, fault.ErrTimeout) {
 				err = c.explainTimeout(err)
 			}
-			return afterTries(err, uncertain)
+			return finalRetryError(err, uncertain)
 		}
 
 		uncertain = uncertain || fault.IsUnknown(err)
@@ -129,10 +129,10 @@ func (c leaderCall) run(ctx context.Context) error {
 		case <-changed:
 		case <-time.After(leaderRetryInterval):
 		case <-giveUp.C:
-			return afterTries(noLeaderError(c.writeError(), "accepted the request"), uncertain)
+			return finalRetryError(noLeaderError(c.writeError(), "accepted the request"), uncertain)
 		case <-ctx.Done():
 			reason := noLeaderError(c.writeError(), "accepted the request")
-			return afterTries(fmt.Errorf("%w: %s", fault.ErrTimeout, reason.Error()), uncertain)
+			return finalRetryError(fmt.Errorf("%w: %s", fault.ErrTimeout, reason.Error()), uncertain)
 		}
 	}
 }
@@ -154,10 +154,10 @@ func (c leaderCall) explainTimeout(err error) error {
 	return err
 }
 
-// afterTries returns the error of a call, given the error of its last try. If an earlier try may
+// finalRetryError returns the error of a call, given the error of its last try. If an earlier try may
 // have taken effect (uncertain), it marks the outcome as unknown. Only a rejection by the state
 // machine still counts as a known outcome.
-func afterTries(err error, uncertain bool) error {
+func finalRetryError(err error, uncertain bool) error {
 	if err == nil || !uncertain {
 		return err
 	}

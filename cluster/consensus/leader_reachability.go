@@ -35,7 +35,7 @@ const connectBackTimeout = 5 * time.Second
 // It is long enough for a leader that has just begun a [recheckPause].
 const recentFailure = 5 * time.Second
 
-var errCallsFail = errors.New("recent RPCs to the leader failed")
+var errLeaderRPCsFailing = errors.New("recent RPCs to the leader failed")
 
 // MajorityCanCall reports whether a majority of the voters can call this leader, and could do so in
 // the last seconds. The leader counts as one of them. Without a fault, that takes two round trips.
@@ -97,7 +97,7 @@ func (n *Node) majorityAgrees(ctx context.Context, agrees func(ctx context.Conte
 
 func (n *Node) handleCallBack(ctx context.Context, leader string) (rpc.None, error) {
 	if n.callHasFailed(leader) {
-		return rpc.None{}, errCallsFail
+		return rpc.None{}, errLeaderRPCsFailing
 	}
 	_, err := callTerm.Call(ctx, n.peers, leader, rpc.None{}) // Any call would do.
 	return rpc.None{}, err

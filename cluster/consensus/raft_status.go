@@ -29,7 +29,7 @@ func (n *Node) Status() peer.RaftStatus {
 		LastIndex:    n.raft.LastIndex(),
 		Current:      caughtUp && age < n.config.ReadIndexInterval+n.Scaled(maxLag),
 		MissesWrites: errors.Is(n.FollowError(), fault.ErrNotReady),
-		CanLead:      n.whyCannotLead() == nil && !n.resignation.staysOut.Load(),
+		CanLead:      n.whyCannotLead() == nil && !n.resignation.declinesLeadership.Load(),
 		Transfer:     n.transfers.last.Load(),
 		Disk:         n.config.Disk(),
 	}

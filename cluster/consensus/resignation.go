@@ -42,7 +42,7 @@ const (
 type resignationMonitor struct {
 	node *Node
 
-	staysOut atomic.Bool // this node has resigned, and has not recovered yet
+	declinesLeadership atomic.Bool // this node has resigned, and has not recovered yet
 
 	// Used only by run.
 	commitIndex uint64 // at the last resignation
@@ -56,8 +56,8 @@ func (m *resignationMonitor) run(ctx context.Context) {
 		m.node.sampleCommits()
 		if m.node.suspectsOwnLeadership() {
 			m.considerResigning(ctx)
-		} else if m.staysOut.Load() && m.hasRecovered(ctx) {
-			m.staysOut.Store(false)
+		} else if m.declinesLeadership.Load() && m.hasRecovered(ctx) {
+			m.declinesLeadership.Store(false)
 			m.pauses.Reset()
 			m.pausedUntil = time.Time{}
 			m.node.log.Info("node is eligible for leadership again")
@@ -112,7 +112,7 @@ func (m *resignationMonitor) resign(term uint64, reason error) {
 	m.node.log.Warn("unable to serve as leader, resigning", "term", term, "reason", reason)
 	m.commitIndex = m.node.raft.CommitIndex()
 	m.pausedUntil = time.Now().Add(m.pauses.Next())
-	m.staysOut.Store(true)
+	m.declinesLeadership.Store(true)
 	m.node.transport.Resign(term)
 }
 
@@ -135,5 +135,5 @@ func (n *Node) mayCampaign() bool {
 	if n.Diverged() != nil {
 		return false
 	}
-	return !n.resignation.staysOut.Load() || n.leaderlessFor() >= n.Scaled(campaignAgainAfter)
+	return !n.resignation.declinesLeadership.Load() || n.leaderlessFor() >= n.Scaled(campaignAgainAfter)
 }

@@ -95,8 +95,8 @@ func TestKeepRegistersAgainAndDeregistersOnExit(t *testing.T) {
 		return nil
 	})
 
-	c.stderr.waitFor(t, client.ErrForgotten.Error())
-	c.stderr.waitFor(t, client.ErrReplaced.Error())
+	c.stderr.waitFor(t, client.ErrNotRegistered.Error())
+	c.stderr.waitFor(t, client.ErrOverwritten.Error())
 	c.stop(exitOK)
 	c.stderr.waitFor(t, "deregistered payments p1")
 	waitForInstance(t, addr, "payments", "p1", false)

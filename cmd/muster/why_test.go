@@ -81,7 +81,7 @@ func TestWhyShowsACrashLoopAtStartupAsOneEvent(t *testing.T) {
 		t.Fatalf("got %+v, want one transition", all)
 	}
 	got := all[0].Instance
-	if got.Rule != "start_failed" || got.Version != "2.4" || got.Exit.Status != 3 || got.Exit.Count != runs {
+	if got.Cause != "start_failed" || got.Version != "2.4" || got.Exit.Status != 3 || got.Exit.Count != runs {
 		t.Errorf("got %+v with %+v, want %d failed starts of 2.4 with status 3", got, got.Exit, runs)
 	}
 	for _, line := range []string{"why", "why web", "why web w1"} {

@@ -2,9 +2,9 @@
 groups:
   - name: muster
     rules:
-      - alert: MusterWritesFail
+      - alert: MusterWritesFailing
         # With the label reason, the 30 s would start again whenever the reason changes.
-        expr: min without (reason) (muster_writes_available{job="muster"}) == 0 or absent(muster_leader{job="muster"} == 1)
+        expr: min without (reason) (muster_writes_available{job="muster"}) == 0 or absent(muster_is_leader{job="muster"} == 1)
         for: 30s
         labels: {severity: critical}
         annotations: {summary: Writes are failing. Run 'muster cluster' on any node.}
@@ -18,7 +18,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is down or has no leader."}
-      - alert: MusterManyElections
+      - alert: MusterFrequentElections
         # A node counts the current leader when it starts, so its restarts are subtracted.
         expr: max(round(increase(muster_elections_total{job="muster"}[1h])) - resets(muster_elections_total{job="muster"}[1h])) > 3
         labels: {severity: warning}
@@ -49,12 +49,12 @@ groups:
         expr: muster_registry_bytes{job="muster"} / muster_registry_capacity_bytes{job="muster"} > 0.8
         labels: {severity: warning}
         annotations: {summary: The registry is nearly full and will soon reject new instances. Add memory to all nodes.}
-      - alert: MusterRefusals
-        expr: rate(muster_refusals_total{job="muster"}[5m]) > 0
+      - alert: MusterLimitExceeded
+        expr: rate(muster_limit_exceeded_total{job="muster"}[5m]) > 0
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} is hitting the {{ $labels.limit }} limit."}
-      - alert: MusterCertificateExpires
+      - alert: MusterCertificateExpiring
         # By default, the certificate of a node ends together with the CA, which has its own alert.
         expr: |
           (
@@ -63,15 +63,15 @@ groups:
           ) - time() < 14 * 86400
         labels: {severity: warning}
         annotations: {summary: "The certificate of {{ $labels.instance }} expires within 14 days. Renew it with 'muster tls issue'."}
-      - alert: MusterCAExpires
+      - alert: MusterCAExpiring
         expr: min(muster_certificate_expiry_time_seconds{job="muster", certificate="ca"}) - time() < 90 * 86400
         labels: {severity: warning}
         annotations: {summary: "The CA expires within 90 days, at which point the cluster will stop working. To rotate it, see docs/guides/rotation.md."}
-      - alert: MusterServicesCAExpires
+      - alert: MusterServicesCAExpiring
         expr: min(muster_services_ca_expiry_time_seconds{job="muster"}) - time() < 90 * 86400
         labels: {severity: warning}
         annotations: {summary: "The services CA expires within 90 days, at which point mTLS will fail. To rotate it, see docs/guides/mutual-tls.md."}
-      - alert: MusterServicesCAsDiffer
+      - alert: MusterServicesCAMismatch
         # Fewer than all nodes have one set of CAs. That is normal while a step of a rotation is copied.
         expr: max(count by (issuer, trusted) (muster_services_ca_expiry_time_seconds{job="muster"})) < count(muster_ready{job="muster"})
         for: 10m
@@ -82,8 +82,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "The proxy {{ $labels.instance }} cannot renew its certificate. Check its log for the cause."}
-      - alert: MusterStateDiffers
-        expr: muster_state_disagreeing_voters{job="muster"} > 0 or muster_state_corrupted{job="muster"} == 1
+      - alert: MusterStateHashMismatch
+        expr: muster_state_hash_mismatches{job="muster"} > 0 or muster_state_corrupted{job="muster"} == 1
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} has diverged from the state of the other nodes."}
@@ -108,17 +108,17 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.service }} has no healthy instances. Run 'muster why {{ $labels.service }}'."}
-      - alert: MusterServiceCallsFail
+      - alert: MusterServiceHighErrorRate
         # The second line ignores a single failed call, which stays in the figures of a large registry for 5 minutes.
         # A node that stops loses its call reports. So the alert also keeps firing for 2 minutes, until the callers have reported again.
         expr: |
           max by (job, service) (muster_service_failed_calls_per_second) / max by (job, service) (muster_service_calls_per_second) >= 0.01
           and max by (job, service) (muster_service_failed_calls_per_second) > 0.01
           or (
-            max by (job, service) (ALERTS{alertname="MusterServiceCallsFail", alertstate="firing"})
+            max by (job, service) (ALERTS{alertname="MusterServiceHighErrorRate", alertstate="firing"})
             and on (job) max by (job) (up) == 0
           ) or (
-            max by (job, service) (ALERTS{alertname="MusterServiceCallsFail", alertstate="firing"})
+            max by (job, service) (ALERTS{alertname="MusterServiceHighErrorRate", alertstate="firing"})
             and max by (job, service) (max_over_time(muster_service_failed_calls_per_second[2m]))
               / max by (job, service) (max_over_time(muster_service_calls_per_second[2m])) >= 0.01
           )
@@ -129,11 +129,11 @@ groups:
         # It begins only for a service that was served here within the last hour, so one that runs only at the other site never fires.
         # It then keeps firing until the service is back, also while no node responds.
         expr: |
-          max by (job, service, site) (muster_service_served_from_timestamp_seconds)
+          max by (job, service, site) (muster_service_failover_timestamp_seconds)
           and on (job, service) (
             max_over_time((
               muster_service_instances{status="healthy"} > 0
-              unless on (job, instance, service) muster_service_served_from_timestamp_seconds
+              unless on (job, instance, service) muster_service_failover_timestamp_seconds
             )[1h:1m])
             or ALERTS{alertname="MusterServiceFailedOver"}
           )
@@ -156,7 +156,7 @@ groups:
   # Proxies may have any job.
   - name: muster-proxy
     rules:
-      - alert: MusterProxyCallsFail
+      - alert: MusterProxyHighErrorRate
         # The empty service stands for other hosts and for names that the registry does not know.
         expr: >
           sum by (service) (rate(muster_proxy_errors_total{service!=""}[5m]))
@@ -164,7 +164,7 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "Proxies are not getting responses from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
-      - alert: MusterProxyCacheOld
+      - alert: MusterProxyCacheStale
         expr: muster_proxy_cache_age_seconds > 120
         for: 5m
         labels: {severity: warning}
@@ -174,18 +174,18 @@ groups:
   # Each source needs a job whose name begins with muster-sync.
   - name: muster-sync
     rules:
-      - alert: MusterSyncSourceFails
-        expr: muster_sync_list_age_seconds > 60
+      - alert: MusterSyncSourceFailing
+        expr: muster_sync_source_age_seconds > 60
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "The sync {{ $labels.instance }} cannot read its source, so its instances may be stale. Check its log for the cause."}
-      - alert: MusterSyncRegistryFails
+      - alert: MusterSyncRegistryFailing
         # While its source fails, only the sync from another site updates the registry, and the alert above fires anyway.
-        expr: muster_sync_registry_age_seconds > 60 unless muster_sync_list_age_seconds > 60
+        expr: muster_sync_registry_age_seconds > 60 unless muster_sync_source_age_seconds > 60
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "The sync {{ $labels.instance }} cannot update the registry, so its instances may expire. Check its log for the cause."}
-      - alert: MusterSyncRefusesEntries
+      - alert: MusterSyncRejectingEntries
         # The instances of a refused entry stay, so nothing else shows the mistake until they are replaced.
         expr: muster_sync_refused_entries > 0
         for: 3m

@@ -5,12 +5,12 @@ tests:
   - name: writes fail for changing reasons
     interval: 15s
     input_series:
-      - {series: 'muster_leader{job="muster", instance="n1"}', values: 1x4}
+      - {series: 'muster_is_leader{job="muster", instance="n1"}', values: 1x4}
       - {series: 'muster_writes_available{job="muster", instance="n2", reason="no_leader"}', values: 0 stale 0 stale 0}
       - {series: 'muster_writes_available{job="muster", instance="n2", reason="timeout"}', values: _ 0 stale 0 stale}
     alert_rule_test:
-      - {alertname: MusterWritesFail, eval_time: 15s, exp_alerts: []}
-      - alertname: MusterWritesFail
+      - {alertname: MusterWritesFailing, eval_time: 15s, exp_alerts: []}
+      - alertname: MusterWritesFailing
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: critical, job: muster, instance: n2}
@@ -21,7 +21,7 @@ tests:
     input_series:
       - {series: 'up{job="muster", instance="n1"}', values: 0x4}
     alert_rule_test:
-      - alertname: MusterWritesFail
+      - alertname: MusterWritesFailing
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: critical}
@@ -33,8 +33,8 @@ tests:
       - {series: 'muster_elections_total{job="muster", instance="n1"}', values: 20x63 21 22 23 24}
       - {series: 'muster_elections_total{job="muster", instance="n2"}', values: 20x60 1 1 1 2 3 4 5}
     alert_rule_test:
-      - {alertname: MusterManyElections, eval_time: 66m, exp_alerts: []}
-      - alertname: MusterManyElections
+      - {alertname: MusterFrequentElections, eval_time: 66m, exp_alerts: []}
+      - alertname: MusterFrequentElections
         eval_time: 67m
         exp_alerts:
           - exp_labels: {severity: warning}
@@ -65,7 +65,7 @@ tests:
       - {series: 'muster_proxy_requests_total{code="503"}', values: 0+10x10}
       - {series: 'muster_proxy_errors_total{type="destination_not_found"}', values: 0+10x10}
     alert_rule_test:
-      - alertname: MusterProxyCallsFail
+      - alertname: MusterProxyHighErrorRate
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, service: payments}
@@ -77,7 +77,7 @@ tests:
       - {series: 'muster_proxy_cache_age_seconds{instance="alone"}', values: 0+60x10}
       - {series: 'muster_proxy_cache_age_seconds{instance="connected"}', values: 3x10}
     alert_rule_test:
-      - alertname: MusterProxyCacheOld
+      - alertname: MusterProxyCacheStale
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: warning, instance: alone}
@@ -114,13 +114,13 @@ tests:
       - {alertname: MusterServiceDown, eval_time: 8m, exp_alerts: *down}
       - {alertname: MusterServiceDown, eval_time: 9m, exp_alerts: *down}
       - {alertname: MusterServiceDown, eval_time: 10m, exp_alerts: []}
-      - alertname: MusterServiceCallsFail
+      - alertname: MusterServiceHighErrorRate
         eval_time: 8m
         exp_alerts: &failing
           - exp_labels: {severity: critical, job: muster-services, service: web}
             exp_annotations: {summary: "At least 1% of calls to web are failing. Run 'muster calls web'."}
-      - {alertname: MusterServiceCallsFail, eval_time: 9m, exp_alerts: *failing}
-      - {alertname: MusterServiceCallsFail, eval_time: 12m, exp_alerts: []}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 9m, exp_alerts: *failing}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 12m, exp_alerts: []}
 
   - name: no alert begins while no node responds
     interval: 1m
@@ -131,7 +131,7 @@ tests:
       - {series: 'up{job="muster-services", instance="n1"}', values: 1 0x4}
     alert_rule_test:
       - {alertname: MusterServiceDown, eval_time: 4m, exp_alerts: []}
-      - {alertname: MusterServiceCallsFail, eval_time: 4m, exp_alerts: []}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 4m, exp_alerts: []}
 
   - name: calls fail, their reports are lost with a node, and later few calls fail
     interval: 1m
@@ -142,10 +142,10 @@ tests:
       - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n2", service="web"}', values: 2x4 stale}
       - {series: 'up{job="muster-services", instance="n1"}', values: 1x10}
     alert_rule_test:
-      - {alertname: MusterServiceCallsFail, eval_time: 4m, exp_alerts: *failing}
-      - {alertname: MusterServiceCallsFail, eval_time: 5m30s, exp_alerts: *failing}
-      - {alertname: MusterServiceCallsFail, eval_time: 6m, exp_alerts: *failing}
-      - {alertname: MusterServiceCallsFail, eval_time: 9m, exp_alerts: []}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 4m, exp_alerts: *failing}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 5m30s, exp_alerts: *failing}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 6m, exp_alerts: *failing}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 9m, exp_alerts: []}
 
   - name: a node that lacks most reports sees only failed calls
     interval: 1m
@@ -155,7 +155,7 @@ tests:
       - {series: 'muster_service_calls_per_second{job="muster-services", instance="n2", service="web"}', values: 1x4}
       - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n2", service="web"}', values: 1x4}
     alert_rule_test:
-      - {alertname: MusterServiceCallsFail, eval_time: 4m, exp_alerts: []}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 4m, exp_alerts: []}
 
   - name: the only call of a quiet service fails, in a large registry
     interval: 1m
@@ -164,8 +164,8 @@ tests:
       - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 0.2 0.2 0.015 0.008 0.005 stale}
       - {series: 'up{job="muster-services", instance="n1"}', values: 1x4}
     alert_rule_test:
-      - {alertname: MusterServiceCallsFail, eval_time: 2m45s, exp_alerts: []}
-      - {alertname: MusterServiceCallsFail, eval_time: 3m, exp_alerts: []}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 2m45s, exp_alerts: []}
+      - {alertname: MusterServiceHighErrorRate, eval_time: 3m, exp_alerts: []}
 
   - name: the registry is empty, then its services are scraped, and then they are not
     interval: 1m
@@ -189,14 +189,14 @@ tests:
       - {series: 'muster_services_ca_expiry_time_seconds{job="muster", instance="n1"}', values: 7776600x11}
       - {series: 'muster_services_ca_expiry_time_seconds{job="muster", instance="n2"}', values: 7776600x11}
     alert_rule_test:
-      - {alertname: MusterCAExpires, eval_time: 9m, exp_alerts: []}
-      - {alertname: MusterServicesCAExpires, eval_time: 9m, exp_alerts: []}
-      - alertname: MusterCAExpires
+      - {alertname: MusterCAExpiring, eval_time: 9m, exp_alerts: []}
+      - {alertname: MusterServicesCAExpiring, eval_time: 9m, exp_alerts: []}
+      - alertname: MusterCAExpiring
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning}
             exp_annotations: {summary: "The CA expires within 90 days, at which point the cluster will stop working. To rotate it, see docs/guides/rotation.md."}
-      - alertname: MusterServicesCAExpires
+      - alertname: MusterServicesCAExpiring
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning}
@@ -210,7 +210,7 @@ tests:
       - {series: 'muster_certificate_expiry_time_seconds{job="muster", instance="n2", certificate="ca"}', values: 9000x1}
       - {series: 'muster_certificate_expiry_time_seconds{job="muster", instance="n2", certificate="node"}', values: 8000x1}
     alert_rule_test:
-      - alertname: MusterCertificateExpires
+      - alertname: MusterCertificateExpiring
         eval_time: 1m
         exp_alerts:
           - exp_labels: {severity: warning, job: muster, instance: n2}
@@ -225,13 +225,13 @@ tests:
       - {series: 'muster_services_ca_expiry_time_seconds{job="muster", instance="n2", issuer="a", trusted="a"}', values: _x15 1e9x14 stale}
       - {series: 'muster_services_ca_expiry_time_seconds{job="muster", instance="n2", issuer="b", trusted="b"}', values: _x30 1e9x15}
     alert_rule_test:
-      - alertname: MusterServicesCAsDiffer
+      - alertname: MusterServicesCAMismatch
         eval_time: 14m
         exp_alerts: &differ
           - exp_labels: {severity: warning}
             exp_annotations: {summary: "The services CA differs between nodes or is missing on some of them. Run 'muster doctor'."}
-      - {alertname: MusterServicesCAsDiffer, eval_time: 29m, exp_alerts: []}
-      - {alertname: MusterServicesCAsDiffer, eval_time: 44m, exp_alerts: *differ}
+      - {alertname: MusterServicesCAMismatch, eval_time: 29m, exp_alerts: []}
+      - {alertname: MusterServicesCAMismatch, eval_time: 44m, exp_alerts: *differ}
 
   - name: a rollback, which the next rollout soon replaces, an old one, and rollouts that were just enabled
     interval: 1m
@@ -256,10 +256,10 @@ tests:
     input_series:
       - {series: 'up{job="j", instance="a"}', values: 1x119 0 1x80}
       - {series: 'muster_service_instances{job="j", instance="a", service="web", status="healthy"}', values: 2x119 stale 2x80}
-      - series: 'muster_service_served_from_timestamp_seconds{job="j", instance="a", service="web", site="west"}'
+      - series: 'muster_service_failover_timestamp_seconds{job="j", instance="a", service="web", site="west"}'
         values: _x10 600x109 stale 600x69 stale
       - {series: 'muster_service_instances{job="j", instance="a", service="search", status="healthy"}', values: 1x20 0 1x97 stale 1x80}
-      - series: 'muster_service_served_from_timestamp_seconds{job="j", instance="a", service="search", site="west"}'
+      - series: 'muster_service_failover_timestamp_seconds{job="j", instance="a", service="search", site="west"}'
         values: 0x20 stale 1320x97 stale 1320x80
     alert_rule_test:
       - {alertname: MusterServiceFailedOver, eval_time: 10m, exp_alerts: []}
@@ -276,19 +276,19 @@ tests:
   - name: one sync loses its source, one loses the registry, and one has a short outage
     interval: 1m
     input_series:
-      - {series: 'muster_sync_list_age_seconds{instance="a"}', values: 5+60x5}
+      - {series: 'muster_sync_source_age_seconds{instance="a"}', values: 5+60x5}
       - {series: 'muster_sync_registry_age_seconds{instance="a"}', values: 25+60x5}
-      - {series: 'muster_sync_list_age_seconds{instance="b"}', values: 5x5}
+      - {series: 'muster_sync_source_age_seconds{instance="b"}', values: 5x5}
       - {series: 'muster_sync_registry_age_seconds{instance="b"}', values: 25+60x5}
-      - {series: 'muster_sync_list_age_seconds{instance="c"}', values: 5 5 5 65 5}
+      - {series: 'muster_sync_source_age_seconds{instance="c"}', values: 5 5 5 65 5}
       - {series: 'muster_sync_registry_age_seconds{instance="c"}', values: 25 25 25 85 25}
     alert_rule_test:
-      - alertname: MusterSyncSourceFails
+      - alertname: MusterSyncSourceFailing
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations: {summary: "The sync a cannot read its source, so its instances may be stale. Check its log for the cause."}
-      - alertname: MusterSyncRegistryFails
+      - alertname: MusterSyncRegistryFailing
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: critical, instance: b}
@@ -300,7 +300,7 @@ tests:
       - {series: 'muster_sync_refused_entries{instance="a"}', values: 0 1x5}
       - {series: 'muster_sync_refused_entries{instance="b"}', values: 0 1 0x4}
     alert_rule_test:
-      - alertname: MusterSyncRefusesEntries
+      - alertname: MusterSyncRejectingEntries
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}

@@ -347,7 +347,7 @@ func TestKilledInstancesBecomeUnhealthySoon(t *testing.T) {
 		c.expect(registry.Unhealthy, 30)
 		for _, transition := range c.transitions() {
 			cause := transition.Cause
-			if cause.Rule != history.RuleCheckFailed || cause.Text != "connection refused" ||
+			if cause.Code != history.CauseCheckFailed || cause.Text != "connection refused" ||
 				len(cause.SeenBy) != 3 {
 				t.Fatalf("%+v; want a refused connection, seen by 3 nodes", cause)
 			}

@@ -25,12 +25,12 @@ func holdTime(transitions []*history.Transition) time.Duration {
 	failures := 0
 	var lastFailure int64
 	for _, t := range transitions {
-		changedByRegistration := t.Cause.Rule == history.RuleRegistered && t.From != t.To
+		changedByRegistration := t.Cause.Code == history.CauseRegistered && t.From != t.To
 		if t.To == history.ConditionAbsent || changedByRegistration {
 			break // The earlier failures belong to a previous process.
 		}
 
-		byCheck := t.Cause.Rule == history.RuleCheckFailed || t.Cause.Rule == history.RuleCheckTimeout
+		byCheck := t.Cause.Code == history.CauseCheckFailed || t.Cause.Code == history.CauseCheckTimeout
 		switch {
 		case t.To != history.ConditionUnhealthy:
 			continue

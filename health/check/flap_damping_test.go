@@ -47,11 +47,11 @@ func TestFlappingInstanceIsDamped(t *testing.T) {
 }
 
 func TestHoldTime(t *testing.T) {
-	const failed, timedOut, passed = history.RuleCheckFailed, history.RuleCheckTimeout, history.RuleCheckPassed
-	const reported, expired, deregistered = history.RuleReported, history.RuleLeaseExpired, history.RuleDeregistered
+	const failed, timedOut, passed = history.CauseCheckFailed, history.CauseCheckTimeout, history.CauseCheckPassed
+	const reported, expired, deregistered = history.CauseReported, history.CauseLeaseExpired, history.CauseDeregistered
 	type at struct {
 		second int64
-		rule   history.Rule
+		rule   history.CauseCode
 	}
 	for name, c := range map[string]struct {
 		transitions []at
@@ -72,7 +72,7 @@ func TestHoldTime(t *testing.T) {
 		"lease expired last":      {[]at{{1, failed}, {2, failed}, {3, failed}, {4, passed}, {9000, expired}}, 0},
 		"registered again":        {[]at{{1, failed}, {2, failed}, {3, failed}, {4, deregistered}, {5, failed}}, 0},
 		"another process": {
-			[]at{{1, failed}, {2, failed}, {3, failed}, {4, history.RuleRegistered}, {5, failed}}, 0,
+			[]at{{1, failed}, {2, failed}, {3, failed}, {4, history.CauseRegistered}, {5, failed}}, 0,
 		},
 	} {
 		var transitions []*history.Transition
@@ -81,12 +81,12 @@ func TestHoldTime(t *testing.T) {
 			switch h.rule {
 			case passed:
 				to = history.ConditionHealthy
-			case history.RuleRegistered:
+			case history.CauseRegistered:
 				to = history.ConditionUnknown
 			case deregistered:
 				to = history.ConditionAbsent
 			}
-			t := &history.Transition{To: to, Cause: &history.Cause{Rule: h.rule}}
+			t := &history.Transition{To: to, Cause: &history.Cause{Code: h.rule}}
 			t.Time = h.second * int64(time.Second)
 			transitions = append(transitions, t)
 		}

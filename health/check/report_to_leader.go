@@ -74,7 +74,7 @@ func (c *Checker) evaluate(ctx context.Context, r Run) {
 		firstTimeout: r.firstTimeout,
 	}
 	responded := r.Result.Outcome != probe.Timeout
-	if r.Result.Outcome.Ran() {
+	if r.Result.Outcome.Conclusive() {
 		defer func() { c.recordResponse(&r, responded) }()
 	}
 

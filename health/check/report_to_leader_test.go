@@ -80,7 +80,7 @@ func TestOutputFollowsTheCurrentReason(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runCluster(t, 3, func(c *testCluster) {
-				if results[0].Outcome.Ran() {
+				if results[0].Outcome.Conclusive() {
 					c.register(5, tcpCheck())
 				}
 				for _, result := range results {

@@ -17,7 +17,7 @@ type thresholdCounter struct {
 
 // add counts a result. A probe that could not run does not reset the counts.
 func (c *thresholdCounter) add(o probe.Outcome, now time.Time) {
-	if !o.Ran() {
+	if !o.Conclusive() {
 		return
 	}
 	if o.Good() && c.good == 0 {

@@ -62,7 +62,7 @@ func TestStatusFollowsTheLastResultsInARow(t *testing.T) {
 			switch {
 			case o.Good():
 				good, bad = good+1, 0
-			case o.Ran():
+			case o.Conclusive():
 				good, bad = 0, bad+1
 			}
 			before := check.Status

@@ -57,7 +57,7 @@ func (c *Checker) confirm(ctx context.Context, r *Run, result *Result) bool {
 	missed := []string{c.config.Name}
 	for _, other := range confirmations {
 		switch {
-		case !other.Result.Outcome.Ran():
+		case !other.Result.Outcome.Conclusive():
 			// This result says nothing about the instance.
 		case other.Result.Outcome.Good():
 			reached = append(reached, other.Node)

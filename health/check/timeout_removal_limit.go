@@ -97,7 +97,7 @@ func (r *removals) load(state *catalog.State, service string, now time.Time) {
 	r.loaded[service] = true
 	for i := range state.Service(service).Instances() {
 		for _, t := range r.history(service, i.ID, state.Index()) {
-			if t.Cause.Rule == history.RuleCheckTimeout && t.To == history.ConditionUnhealthy {
+			if t.Cause.Code == history.CauseCheckTimeout && t.To == history.ConditionUnhealthy {
 				at := time.Unix(0, t.Time)
 				if at.After(now) {
 					at = now // The clock of the earlier leader was ahead.

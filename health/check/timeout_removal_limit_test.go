@@ -33,7 +33,7 @@ func TestTimeoutsTakeOutAtMostAFifthPerMinute(t *testing.T) {
 			c.expect(registry.Unhealthy, 10+8+6) // a fifth of those that were left, in each of three minutes
 			var removed []int64
 			for _, transition := range c.transitions() {
-				if transition.Cause.Rule == history.RuleCheckTimeout {
+				if transition.Cause.Code == history.CauseCheckTimeout {
 					removed = append(removed, transition.Time)
 				}
 			}
@@ -207,7 +207,7 @@ func TestTimeoutLimitHoldsInEveryMinute(t *testing.T) {
 			changed := map[string]bool{}
 			for _, i := range instances() {
 				isRemoval := func(t *history.Transition) bool {
-					return t.Cause.Rule == history.RuleCheckTimeout && e.now.Sub(time.Unix(0, t.Time)) < time.Minute
+					return t.Cause.Code == history.CauseCheckTimeout && e.now.Sub(time.Unix(0, t.Time)) < time.Minute
 				}
 				was, err := before.Instance("payments", i.ID)
 				wasRemoved := slices.ContainsFunc(e.history[i.ID], isRemoval)

@@ -263,7 +263,7 @@ func (f *Forwarder) request(ctx context.Context, batch []*submission) error {
 // heartbeatResponse returns the results for the client.
 // It spells the names as the client did, so that the client recognizes its instances.
 func heartbeatResponse(heartbeats []api.Heartbeat, sent []sentHeartbeat) api.HeartbeatResponse {
-	r := api.HeartbeatResponse{Missing: []api.InstanceName{}, Differs: []api.InstanceName{}}
+	r := api.HeartbeatResponse{Missing: []api.InstanceName{}, Mismatched: []api.InstanceName{}}
 	for n, h := range heartbeats {
 		name := api.InstanceName{Service: h.Service, ID: h.ID}
 		switch sent[n].result {
@@ -272,7 +272,7 @@ func heartbeatResponse(heartbeats []api.Heartbeat, sent []sentHeartbeat) api.Hea
 		case conflict:
 			r.Conflict = append(r.Conflict, name)
 		case differs:
-			r.Differs = append(r.Differs, name)
+			r.Mismatched = append(r.Mismatched, name)
 			r.Renewed++
 		default:
 			r.Renewed++

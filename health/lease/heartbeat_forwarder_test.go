@@ -72,7 +72,9 @@ func TestEachClientGetsItsResults(t *testing.T) {
 				want := api.HeartbeatResponse{
 					Renewed: 3,
 					Missing: []api.InstanceName{{Service: "web", ID: "missing"}},
-					Differs: []api.InstanceName{{Service: "web", ID: "without-lease"}, {Service: "web", ID: "changed"}},
+					Mismatched: []api.InstanceName{
+						{Service: "web", ID: "without-lease"}, {Service: "web", ID: "changed"},
+					},
 				}
 				if diff := cmp.Diff(want, r); diff != "" || err != nil {
 					t.Errorf("%s: %v %s; want no error and no difference", node, err, diff)

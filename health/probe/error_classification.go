@@ -45,8 +45,8 @@ const (
 // Outcomes lists all outcomes.
 var Outcomes = []Outcome{Error, Passed, Warning, Failed, Refused, Timeout, Forbidden}
 
-// Ran reports whether the outcome says something about the instance.
-func (o Outcome) Ran() bool { return o != Error && o != Forbidden }
+// Conclusive reports whether the outcome says something about the instance.
+func (o Outcome) Conclusive() bool { return o != Error && o != Forbidden }
 
 // Good reports whether the instance works.
 func (o Outcome) Good() bool { return o == Passed || o == Warning }

@@ -42,7 +42,7 @@ func TestBothAPIsShowTheHealthOfAHost(t *testing.T) {
 		b.wantValues("health/service/later", "Checks.Output", "Muster has no agents full")
 		sleep(11 * time.Second)
 		b.wantHealthy("web", 1)
-		b.want(200, `"rule":"host"`, "GET", "services/later/instances/later:10.0.0.1/history", "")
+		b.want(200, `"cause":"host"`, "GET", "services/later/instances/later:10.0.0.1/history", "")
 		a.put("agent/check/deregister/disk", "")
 		b.wantHealthy("web", 2)
 		if record := c.members[0].Machine.Catalog().State().HostRecord("10.0.0.1"); record != nil {

@@ -171,7 +171,7 @@ func checksOfInstance(i *registry.Instance, id string, host node.Host) (checks [
 	common := wireCheck{
 		Node:        nameOf(host),
 		ServiceID:   id,
-		ServiceName: serviceName(i.Spelling()),
+		ServiceName: serviceName(i.DisplayService()),
 		ServiceTags: i.Tags,
 		CreateIndex: i.CreateIndex,
 		ModifyIndex: i.ModifyIndex,

@@ -71,7 +71,7 @@ func idOf(i *registry.Instance) string {
 func showService(i *registry.Instance) wireService {
 	s := wireService{
 		ID:          idOf(i),
-		Service:     serviceName(i.Spelling()),
+		Service:     serviceName(i.DisplayService()),
 		Tags:        i.Tags,
 		Address:     i.Address,
 		Meta:        i.Metadata,

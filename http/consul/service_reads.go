@@ -165,7 +165,7 @@ func catalogServices(c *call) (Response, error) {
 				continue
 			}
 			if c.filter == nil || c.filter.matches(c.showInCatalog(i, host)) {
-				add(i.Spelling(), i.Tags)
+				add(i.DisplayService(), i.Tags)
 			}
 		}
 

@@ -131,7 +131,7 @@ func TestNativeTTLCheck(t *testing.T) {
 		a.wantHealthy("web", 1)
 		sleep(2 * time.Second)
 		a.wantHealthy("web", 0)
-		const expiry = `"rule":"lease_expired","check":"ttl","seen_by":["n1"],"period":"10s","since":"heartbeat"`
+		const expiry = `"cause":"lease_expired","check":"ttl","seen_by":["n1"],"period":"10s","since":"heartbeat"`
 		a.want(200, expiry, "GET", path+"/history", "")
 	})
 }

@@ -26,10 +26,10 @@ func missingRoutes() []Route {
 		}
 	}
 
-	add(alwaysEmpty(noSessions), "session/list", "session/info/", "session/node/")
-	add(alwaysEmpty("Muster does not support prepared queries"), "query")
-	add(alwaysEmpty("Muster does not support user events"), "event/list")
-	add(alwaysEmpty("Muster does not support network coordinates"), "coordinate/nodes")
+	add(emptyListHandler(noSessions), "session/list", "session/info/", "session/node/")
+	add(emptyListHandler("Muster does not support prepared queries"), "query")
+	add(emptyListHandler("Muster does not support user events"), "event/list")
+	add(emptyListHandler("Muster does not support network coordinates"), "coordinate/nodes")
 	add(missing(noSessions), "session/")
 	add(missing(noKeys+" or transactions"), "txn")
 	add(missing("Muster does not support prepared queries"), "query/")
@@ -56,8 +56,8 @@ func missing(what string) func(*call) (Response, error) {
 	}
 }
 
-// alwaysEmpty responds to a read with an empty list, and refuses a write.
-func alwaysEmpty(what string) func(*call) (Response, error) {
+// emptyListHandler responds to a read with an empty list, and refuses a write.
+func emptyListHandler(what string) func(*call) (Response, error) {
 	return func(c *call) (Response, error) {
 		if c.request.Method != http.MethodGet {
 			return missing(what)(c)

@@ -25,7 +25,7 @@ func Bool(b bool) float64 {
 // Refusals returns the counter for one limit. The error of a refusal names the same limit;
 // docs/reference/limits.md lists them all.
 func Refusals(limit string, value func() uint64) prometheus.Collector {
-	return Counter("muster_refusals_total", "Total number of requests and connections that this node rejected, "+
+	return Counter("muster_limit_exceeded_total", "Total number of requests and connections that this node rejected, "+
 		"delayed or closed because of a limit.",
 		prometheus.Labels{"limit": limit}, value)
 }

@@ -44,16 +44,16 @@ type comparison struct {
 	open          sides   // the tries after them
 	openLatencies latencies
 
-	share    float64 // of the canary during the open window, in percent
-	promised float64 // how many tries the canary should have had, by its share
+	share         float64 // of the canary during the open window, in percent
+	expectedTries float64 // how many tries the canary should have had, by its share
 
-	slowInARow    int       // of the last windows
-	lastLatencies latencies // of the last window
+	consecutiveSlow int       // of the last windows
+	lastLatencies   latencies // of the last window
 
 	// If the canary fails most tries, its callers' circuit breakers open. Then it completes no
 	// window, and its total hardly changes. So the last such readings have a sum of their own.
-	brokenInARow int
-	whileBroken  sides
+	consecutiveBroken int
+	whileBroken       sides
 }
 
 // add adds the tries that were reported since the last reading.
@@ -62,26 +62,26 @@ func (c *comparison) add(r *reading) {
 		c.endWindow()
 		c.share = r.share
 	}
-	c.promised += r.share / 100 * r.tries.count()
+	c.expectedTries += r.share / 100 * r.tries.count()
 	c.open = c.open.plus(r.tries)
 	c.openLatencies.add(&r.latencies)
 	if min(c.open.canary.count, c.open.baseline.count) >= windowTries || c.open.canary.count >= canaryWindowTries {
 		c.lastLatencies = c.openLatencies
 		if c.lastLatencies.slowness() == "" {
-			c.slowInARow = 0
+			c.consecutiveSlow = 0
 		} else {
-			c.slowInARow++
+			c.consecutiveSlow++
 		}
 		c.endWindow()
 	}
 
 	if r.tries.excess(tries.errors) > brokenExcess {
-		c.brokenInARow++
+		c.consecutiveBroken++
 	} else if r.tries.canary.count > 0 {
-		c.brokenInARow = 0
+		c.consecutiveBroken = 0
 		c.whileBroken = sides{}
 	}
-	if c.brokenInARow > 0 {
+	if c.consecutiveBroken > 0 {
 		c.whileBroken = c.whileBroken.plus(r.tries)
 	}
 }
@@ -97,7 +97,7 @@ func (c *comparison) endWindow() {
 // pause keeps the tries so far from being compared with those that follow an outage.
 func (c *comparison) pause() {
 	c.endWindow()
-	c.brokenInARow = 0
+	c.consecutiveBroken = 0
 	c.whileBroken = sides{}
 }
 
@@ -112,7 +112,7 @@ type failureTest struct {
 
 func (c *comparison) failureTests() []failureTest {
 	failures := failureTest{tries.failures, minFailureExcess, registry.VerdictFailures}
-	isAvoided := c.promised >= windowTries && c.allWindows().sum().canary.count < c.promised/2
+	isAvoided := c.expectedTries >= windowTries && c.allWindows().sum().canary.count < c.expectedTries/2
 	if isAvoided {
 		// Open circuit breakers hide how much an overloaded canary would fail.
 		failures.minExcess = 0
@@ -125,7 +125,7 @@ func (c *comparison) failure() (registry.RolloutReasonCode, sides) {
 	all := c.allWindows()
 	ignored := min(max((len(c.windows)+1)/2, minIgnoredWindows), maxIgnoredWindows)
 	for _, test := range c.failureTests() {
-		if c.brokenInARow >= brokenReadings && test.failsMore(windows{c.whileBroken}, earlyP) {
+		if c.consecutiveBroken >= brokenReadings && test.failsMore(windows{c.whileBroken}, earlyP) {
 			return test.code, c.whileBroken
 		}
 		if test.failsMore(all, earlyP) && test.failsMore(test.withoutWorst(c.windows, ignored), confirmingP) {
@@ -160,7 +160,7 @@ func (t failureTest) withoutWorst(all windows, n int) windows {
 
 // slowness returns a code and the latencies behind it if the canary keeps being slower than the baseline.
 func (c *comparison) slowness() (registry.RolloutReasonCode, *latencies) {
-	if c.slowInARow < slowWindows {
+	if c.consecutiveSlow < slowWindows {
 		return "", nil
 	}
 	return c.lastLatencies.slowness(), &c.lastLatencies

@@ -17,10 +17,10 @@ const callProgress rpc.Method[string, progress] = "rollout-progress"
 type progress struct {
 	ID uint64 `json:"id"` // of the rollout; 0 if the leader knows nothing yet
 
-	Elapsed         registry.Duration       `json:"elapsed"`
-	Canary          registry.RolloutFigures `json:"canary"`
-	Baseline        registry.RolloutFigures `json:"baseline"`
-	BaselineFailing bool                    `json:"baseline_failing"`
+	Elapsed         registry.Duration     `json:"elapsed"`
+	Canary          registry.RolloutStats `json:"canary"`
+	Baseline        registry.RolloutStats `json:"baseline"`
+	BaselineFailing bool                  `json:"baseline_failing"`
 }
 
 func (j *judge) progress() progress {
@@ -52,8 +52,8 @@ func (c *Controller) HandleCalls(s rpc.Server) {
 	})
 }
 
-// quietTime is how long a rollout must have run without a reported call to get a warning.
-const quietTime = registry.Duration(20 * time.Second)
+// noTrafficWarningDelay is how long a rollout must have run without a reported call to get a warning.
+const noTrafficWarningDelay = registry.Duration(20 * time.Second)
 
 // AddProgress asks the leader about a running rollout, for at most a second. It fills r.Progress, and
 // sets r.Warning unless there is one already.
@@ -74,7 +74,7 @@ func AddProgress(ctx context.Context, callLeader rpc.Sender, r *api.Rollout) {
 		warning = "progress is unknown because the leader is not responding"
 	case p.BaselineFailing:
 		warning = "most calls to the baseline are failing"
-	case p.Elapsed >= quietTime && p.Canary.Calls+p.Baseline.Calls == 0:
+	case p.Elapsed >= noTrafficWarningDelay && p.Canary.Calls+p.Baseline.Calls == 0:
 		warning = "no traffic was reported; only requests through the SDK, the proxy or an ingress port are compared"
 	}
 	r.Warning = cmp.Or(r.Warning, warning)

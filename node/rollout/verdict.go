@@ -70,8 +70,8 @@ func (j *judge) add(r reading) {
 
 	// While the baseline is unhealthy, the canary bears the whole load and any shared outage alone.
 	// Reports arrive up to one reading late.
-	baselineWasAway := j.last.canaryHealthy && !j.last.baselineHealthy
-	if r.baselineHealthy && !baselineWasAway {
+	baselineWasUnhealthy := j.last.canaryHealthy && !j.last.baselineHealthy
+	if r.baselineHealthy && !baselineWasUnhealthy {
 		j.latencies.add(&r.latencies)
 		j.comparison.add(&r)
 	} else {
@@ -210,12 +210,12 @@ func (j *judge) verdict(state registry.RolloutState, code registry.RolloutReason
 	return verdict{state, registry.RolloutReason{Code: code, Canary: canary, Baseline: baseline}}
 }
 
-func (j *judge) figures(s sides, l *latencies) (canary, baseline registry.RolloutFigures) {
-	return figuresOf(s.canary, &l.canary, j.canaryCrashes), figuresOf(s.baseline, &l.baseline, j.baselineCrashes)
+func (j *judge) figures(s sides, l *latencies) (canary, baseline registry.RolloutStats) {
+	return statsOf(s.canary, &l.canary, j.canaryCrashes), statsOf(s.baseline, &l.baseline, j.baselineCrashes)
 }
 
-func figuresOf(t tries, latencies *histogram, crashes uint64) registry.RolloutFigures {
-	return registry.RolloutFigures{
+func statsOf(t tries, latencies *histogram, crashes uint64) registry.RolloutStats {
+	return registry.RolloutStats{
 		Calls:        uint64(t.count),
 		Successful:   uint64(t.successful),
 		Failed:       uint64(t.failed),

@@ -30,23 +30,23 @@ const (
 )
 
 func actionOf(t *history.Transition) action {
-	switch t.Cause.Rule {
-	case history.RuleRegistered:
+	switch t.Cause.Code {
+	case history.CauseRegistered:
 		return registrationAction(t)
-	case history.RuleDeregistered:
+	case history.CauseDeregistered:
 		return stopped
-	case history.RuleExited:
+	case history.CauseExited:
 		return exited
-	case history.RuleStartFailed:
+	case history.CauseStartFailed:
 		return failedToStart
-	case history.RuleLeaseReaped:
+	case history.CauseLeaseReaped:
 		return removed
-	case history.RuleMaintenance:
+	case history.CauseMaintenance:
 		if t.To == history.ConditionMaintenance {
 			return enteredMaintenance
 		}
 		return leftMaintenance
-	case history.RuleRestored:
+	case history.CauseRestored:
 		if t.To == history.ConditionAbsent {
 			return removedByRestore
 		}
@@ -113,9 +113,9 @@ func crashes(t *history.Transition) int {
 	return 0
 }
 
-// isWriteOfSiteSync reports whether a sync has registered or deregistered a copy from another site.
+// isSiteSyncWrite reports whether a sync has registered or deregistered a copy from another site.
 // Nothing has started or stopped then, and the failover has records of its own.
-func isWriteOfSiteSync(t *history.Transition) bool {
-	isWrite := t.Cause.Rule == history.RuleRegistered || t.Cause.Rule == history.RuleDeregistered
+func isSiteSyncWrite(t *history.Transition) bool {
+	isWrite := t.Cause.Code == history.CauseRegistered || t.Cause.Code == history.CauseDeregistered
 	return isWrite && sitecopy.Site(t.ID) != ""
 }

@@ -75,7 +75,7 @@ func Events(records []history.Record, period Period, limit int) api.HistoryEvent
 			listed = len(list.Events)
 		}
 		if listed == limit {
-			list.More = true
+			list.Truncated = true
 			continue
 		}
 		byKind[e.kind]++
@@ -93,7 +93,7 @@ func eventsOf(records []history.Record, period Period) (events []event) {
 		isWithin := period.overlaps(timeOf(r), timeOf(r))
 		switch r := r.(type) {
 		case *history.Transition:
-			if period.overlaps(beginOf(r), timeOf(r)) && !isWriteOfSiteSync(r) {
+			if period.overlaps(beginOf(r), timeOf(r)) && !isSiteSyncWrite(r) {
 				instances.add(r)
 			}
 		case *history.PolicyChange:
@@ -119,7 +119,7 @@ func eventsOf(records []history.Record, period Period) (events []event) {
 		}
 	}
 
-	machines, groups := splitOffMachines(instances.groups)
+	machines, groups := extractMachineFailures(instances.groups)
 	for _, g := range groups {
 		events = append(events, g.event())
 	}
@@ -155,14 +155,14 @@ func failoverEvents(failovers []*history.Failover, period Period) (events []even
 func (e *event) complete() api.HistoryEvent {
 	shown := e.records[:min(len(e.records), maxTransitions)]
 	complete := api.HistoryEvent{
-		Kind:            e.kind,
-		Service:         e.service,
-		Message:         e.message(),
-		Time:            e.begin.UTC(),
-		End:             e.end.UTC(),
-		Ongoing:         e.ongoing,
-		Transitions:     Transitions(shown),
-		MoreTransitions: len(e.records) - len(shown),
+		Kind:               e.kind,
+		Service:            e.service,
+		Message:            e.message(),
+		Time:               e.begin.UTC(),
+		End:                e.end.UTC(),
+		Ongoing:            e.ongoing,
+		Transitions:        Transitions(shown),
+		OmittedTransitions: len(e.records) - len(shown),
 	}
 	if e.kind != api.KindCrash { // The client has only reported it.
 		complete.By = requester(e.records)
@@ -170,7 +170,7 @@ func (e *event) complete() api.HistoryEvent {
 	return complete
 }
 
-// requester names the client that has requested the first record, and all transitions with its rule.
+// requester names the client that has requested the first record, and all transitions with its cause.
 func requester(records []history.Record) string {
 	name := clientName(records[0].Head().By)
 	first, isTransition := records[0].(*history.Transition)
@@ -178,7 +178,7 @@ func requester(records []history.Record) string {
 		return name
 	}
 	for _, r := range records {
-		if t := r.(*history.Transition); t.Cause.Rule == first.Cause.Rule && clientName(t.By) != name {
+		if t := r.(*history.Transition); t.Cause.Code == first.Cause.Code && clientName(t.By) != name {
 			return ""
 		}
 	}

@@ -453,7 +453,7 @@ func TestRoutineChangesHideNoIncident(t *testing.T) {
 		s.wait(time.Hour)
 	}
 	list := s.tell(midnight, time.Time{}, 3)
-	if len(list.Events) != 4 || list.Events[3].Kind != api.KindIncident || !list.More {
+	if len(list.Events) != 4 || list.Events[3].Kind != api.KindIncident || !list.Truncated {
 		t.Errorf("got %+v, want 3 starts, the incident, and more", list)
 	}
 }

@@ -23,8 +23,8 @@ func wordList(words []string) string {
 	return english.WordSeries(words, "and")
 }
 
-// durationWords rounds a duration to one unit. It says at least "1 second".
-func durationWords(d time.Duration) string {
+// formatDuration rounds a duration to one unit. It says at least "1 second".
+func formatDuration(d time.Duration) string {
 	const day = 24 * time.Hour
 	in := func(unit time.Duration, name string) string { return countOf(max(int(d.Round(unit)/unit), 1), name) }
 	switch {

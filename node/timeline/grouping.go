@@ -28,7 +28,7 @@ type groupKey struct {
 	action           action
 	client           string // its name in a secure cluster
 
-	rule              history.Rule
+	cause             history.CauseCode
 	check, text, host string
 	exit              registry.Exit
 }
@@ -39,7 +39,7 @@ func keyOf(t *history.Transition) groupKey {
 		service: t.Service,
 		version: t.Version,
 		action:  actionOf(t),
-		rule:    c.Rule,
+		cause:   c.Code,
 		check:   c.Check,
 		text:    c.Text,
 		host:    c.Host,
@@ -51,7 +51,7 @@ func keyOf(t *history.Transition) groupKey {
 		// A server that opens its port before it loads the application is registered in some runs of
 		// a crash loop, and not in others.
 		key.action = exited
-		key.rule = history.RuleExited
+		key.cause = history.CauseExited
 		key.exit = c.Exit.Exit
 	}
 	return key
@@ -114,7 +114,7 @@ func (r *grouper) add(t *history.Transition) {
 	}
 	g.all = append(g.all, t)
 
-	isOtherProcess := t.Cause.Rule == history.RuleStartFailed && t.To != history.ConditionAbsent
+	isOtherProcess := t.Cause.Code == history.CauseStartFailed && t.To != history.ConditionAbsent
 	if !isOtherProcess {
 		r.instances[name] = instanceState{transition: t, group: g}
 	}

@@ -11,9 +11,9 @@ import (
 	"github.com/musterhq/muster/store/history"
 )
 
-// maxRelapse is the longest time between two incidents of a service that are merged into one. A
+// maxRecurrenceGap is the longest time between two incidents of a service that are merged into one. A
 // slowly flapping service is healthy for more than a minute in between.
-const maxRelapse = 5 * time.Minute
+const maxRecurrenceGap = 5 * time.Minute
 
 var resultWords = map[api.Result]string{
 	api.ResultOverloaded:  "with status 429",
@@ -64,7 +64,7 @@ func incidentSeriesOf(changes []*history.IncidentChange) (all []*incidentSeries)
 		switch {
 		case s != nil && s.last().IsOpen():
 			s.incidents[len(s.incidents)-1] = incident // It is the record of the end.
-		case s != nil && isRelapse(s.last(), incident):
+		case s != nil && isRecurrence(s.last(), incident):
 			s.incidents = append(s.incidents, incident)
 		default:
 			s = &incidentSeries{incidents: []*history.Incident{incident}}
@@ -76,9 +76,9 @@ func incidentSeriesOf(changes []*history.IncidentChange) (all []*incidentSeries)
 	return all
 }
 
-func isRelapse(before, after *history.Incident) bool {
+func isRecurrence(before, after *history.Incident) bool {
 	pause := time.Duration(after.Begin - before.End)
-	isSoon := pause >= 0 && pause <= maxRelapse
+	isSoon := pause >= 0 && pause <= maxRecurrenceGap
 	hasSameCause := before.Result == after.Result && before.Version == after.Version
 	return isSoon && hasSameCause
 }
@@ -107,7 +107,7 @@ func describeIncidents(incidents ...*history.Incident) string {
 	}
 
 	text := wholePercent(failed/max(calls, 1)) + " of calls "
-	cause := joined(resultWords[api.Result(first.Result)], " ", placeOf(incidents))
+	cause := joined(resultWords[api.Result(first.Result)], " ", failureLocation(incidents))
 	if last.IsOpen() {
 		text += "started failing"
 		if len(incidents) > 1 {
@@ -121,7 +121,7 @@ func describeIncidents(incidents ...*history.Incident) string {
 	} else {
 		text += "failed for "
 	}
-	duration := durationWords(time.Duration(last.End - first.Begin))
+	duration := formatDuration(time.Duration(last.End - first.Begin))
 	text += fmt.Sprintf("%s%s (%s%s failures)", atLeast, duration, atLeast, humanize.Commaf(failed))
 	text = joined(text, ", initially mostly ", cause) // The cause may have changed later.
 	if last.CallsStopped {
@@ -130,8 +130,8 @@ func describeIncidents(incidents ...*history.Incident) string {
 	return text
 }
 
-// placeOf names the version and the instances that have failed in all incidents, or is "".
-func placeOf(incidents []*history.Incident) string {
+// failureLocation names the version and the instances that have failed in all incidents, or is "".
+func failureLocation(incidents []*history.Incident) string {
 	first := incidents[0]
 	instances := wordList(first.Instances)
 	for _, relapse := range incidents[1:] {

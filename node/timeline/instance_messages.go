@@ -62,7 +62,7 @@ func (g *group) message() string {
 	return joined(text, ", and ", g.outcome(len(ids)))
 }
 
-func wasHealthyBeforeExit(t *history.Transition) bool { return t.Cause.Rule == history.RuleExited }
+func wasHealthyBeforeExit(t *history.Transition) bool { return t.Cause.Code == history.CauseExited }
 
 // isRestart reports whether all instances of the group were stopped and are back.
 func (g *group) isRestart() bool { return g.action == stopped && g.returned == len(g.main) }
@@ -71,7 +71,7 @@ func repetitions(count int, period time.Duration) string {
 	if count == 1 {
 		return ""
 	}
-	return fmt.Sprintf(", %d times in %s", count, durationWords(period))
+	return fmt.Sprintf(", %d times in %s", count, formatDuration(period))
 }
 
 func inParentheses(text string) string {
@@ -88,7 +88,7 @@ func verbOf(t *history.Transition) string {
 	case failedToStart:
 		return exitVerb(t.Cause.Exit, " at startup")
 	case turnedUnhealthy:
-		return unhealthyVerb(t.Cause.Rule)
+		return unhealthyVerb(t.Cause.Code)
 	case updated, upgraded:
 		return "changed " + describeChanges(t.Cause.Changes)
 	default:
@@ -107,13 +107,13 @@ func exitVerb(exit *history.Exit, when string) string {
 	}
 }
 
-func unhealthyVerb(rule history.Rule) string {
-	switch rule {
-	case history.RuleCheckFailed, history.RuleLeaseExpired:
+func unhealthyVerb(code history.CauseCode) string {
+	switch code {
+	case history.CauseCheckFailed, history.CauseLeaseExpired:
 		return "failed a health check"
-	case history.RuleCheckTimeout:
+	case history.CauseCheckTimeout:
 		return "stopped responding"
-	case history.RuleHost:
+	case history.CauseHost:
 		return "failed a host check"
 	default:
 		return "became unhealthy"
@@ -124,13 +124,13 @@ func unhealthyVerb(rule history.Rule) string {
 func details(t *history.Transition) string {
 	c := t.Cause
 	switch {
-	case c.Rule == history.RuleLeaseExpired:
+	case c.Code == history.CauseLeaseExpired:
 		return joined(c.Check, ": ", silence(c))
-	case c.Rule == history.RuleLeaseRevived:
+	case c.Code == history.CauseLeaseRevived:
 		return "a heartbeat arrived"
-	case c.Rule == history.RuleLeaseReaped && c.Check != "":
+	case c.Code == history.CauseLeaseReaped && c.Check != "":
 		return fmt.Sprintf("%s: the check has been unhealthy for more than %s", c.Check, c.Period)
-	case c.Rule == history.RuleLeaseReaped:
+	case c.Code == history.CauseLeaseReaped:
 		return fmt.Sprintf("lease expired more than %s ago", c.Period)
 	case c.Host != "":
 		return joined("host "+c.Host, ": ", c.Text)
@@ -183,7 +183,7 @@ func (g *group) outcome(instances int) string {
 	case back < instances:
 		return fmt.Sprintf("%d came back", back)
 	case sumOf(g.main, occurrences) == 1:
-		return "was back after " + durationWords(g.duration())
+		return "was back after " + formatDuration(g.duration())
 	default:
 		return "came back"
 	}

@@ -20,8 +20,9 @@ type machineFailure struct {
 	losses []*history.Transition
 }
 
-// splitOffMachines returns an event for each failed machine, and the groups that belong to none.
-func splitOffMachines(groups []*group) (events []event, others []*group) {
+// extractMachineFailures returns an event for each failed machine, and the groups that belong to
+// none.
+func extractMachineFailures(groups []*group) (events []event, others []*group) {
 	var failures []*machineFailure
 	latest := map[string]*machineFailure{} // by address
 	for _, g := range groups {
@@ -39,23 +40,23 @@ func splitOffMachines(groups []*group) (events []event, others []*group) {
 		f.losses = append(f.losses, g.main...)
 	}
 
-	isTold := map[*group]bool{}
+	isMerged := map[*group]bool{}
 	for _, f := range failures {
 		if len(distinct(f.losses, serviceOf)) < minServices {
 			continue
 		}
 		events = append(events, f.event())
 		for _, g := range f.groups {
-			isTold[g] = true
+			isMerged[g] = true
 		}
 	}
-	return events, slices.DeleteFunc(groups, func(g *group) bool { return isTold[g] })
+	return events, slices.DeleteFunc(groups, func(g *group) bool { return isMerged[g] })
 }
 
 // suggestsMachineFailure reports whether the nodes have lost instances at one address, once each.
 func (g *group) suggestsMachineFailure() bool {
 	isFailure := g.action == lostHeartbeats || g.action == turnedUnhealthy
-	if !isFailure || g.first().Cause.Rule == history.RuleReported {
+	if !isFailure || g.first().Cause.Code == history.CauseReported {
 		return false
 	}
 	isRepeated := len(g.main) > len(distinct(g.main, idOf))

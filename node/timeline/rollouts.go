@@ -68,16 +68,16 @@ func RolloutReason(r registry.RolloutReason) string {
 		if canary.Stalled > 0 {
 			what = "failed or stalled"
 		}
-		return compareFailures(what, r, func(f registry.RolloutFigures) uint64 { return f.Failed + f.Stalled })
+		return compareFailures(what, r, func(f registry.RolloutStats) uint64 { return f.Failed + f.Stalled })
 	case registry.VerdictClientErrors:
-		return compareFailures("failed or returned 4xx", r, func(f registry.RolloutFigures) uint64 {
+		return compareFailures("failed or returned 4xx", r, func(f registry.RolloutStats) uint64 {
 			return f.Failed + f.Stalled + f.ClientErrors
 		})
 	case registry.VerdictMostFailed:
 		if baseline.Calls == 0 {
 			return fmt.Sprintf("%d of %d calls to the canary failed", canary.Failed, canary.Calls)
 		}
-		return compareFailures("failed", r, func(f registry.RolloutFigures) uint64 { return f.Failed })
+		return compareFailures("failed", r, func(f registry.RolloutStats) uint64 { return f.Failed })
 	case registry.VerdictSlowMedian:
 		return fmt.Sprintf(slow, "median", canary.Median, baseline.Median)
 	case registry.VerdictSlowP90:
@@ -93,8 +93,8 @@ func RolloutReason(r registry.RolloutReason) string {
 	}
 }
 
-func compareFailures(what string, r registry.RolloutReason, counted func(registry.RolloutFigures) uint64) string {
-	percent := func(f registry.RolloutFigures) string {
+func compareFailures(what string, r registry.RolloutReason, counted func(registry.RolloutStats) uint64) string {
+	percent := func(f registry.RolloutStats) string {
 		return api.Percent(float64(counted(f)) / float64(max(f.Calls, 1)))
 	}
 	return fmt.Sprintf("%d of %d calls to the canary %s (%s), versus %d of %d to the baseline (%s)",

@@ -47,7 +47,7 @@ func failoverMessage(f *history.Failover) string {
 	case f.Begin == 0:
 		return f.Service + " is no longer served from " + sites
 	default:
-		return text + " was served from " + sites + " for " + durationWords(time.Duration(f.Time-f.Begin))
+		return text + " was served from " + sites + " for " + formatDuration(time.Duration(f.Time-f.Begin))
 	}
 }
 
@@ -93,13 +93,13 @@ func describePolicyChange(c history.FieldChange) string {
 	case c.Field == history.FieldAutoRollout && c.New == nil:
 		return "automatic rollouts were disabled"
 	case c.Field == history.FieldAutoRollout && c.Old == nil:
-		return "automatic rollouts were enabled with a duration of " + valueWords(c.New)
+		return "automatic rollouts were enabled with a duration of " + formatValue(c.New)
 	case c.New == nil:
-		return fmt.Sprintf("the %s was removed", fieldWords(c))
+		return fmt.Sprintf("the %s was removed", fieldLabel(c))
 	case c.Old == nil:
-		return fmt.Sprintf("the %s was set to %s", fieldWords(c), valueWords(c.New))
+		return fmt.Sprintf("the %s was set to %s", fieldLabel(c), formatValue(c.New))
 	default:
-		return fmt.Sprintf("the %s changed from %s to %s", fieldWords(c), valueWords(c.Old), valueWords(c.New))
+		return fmt.Sprintf("the %s changed from %s to %s", fieldLabel(c), formatValue(c.Old), formatValue(c.New))
 	}
 }
 
@@ -107,7 +107,7 @@ func describePolicyChange(c history.FieldChange) string {
 func describeChanges(changes []history.FieldChange) string {
 	var parts []string
 	for _, c := range changes {
-		part := "the " + fieldWords(c)
+		part := "the " + fieldLabel(c)
 		switch {
 		case c.Field == history.FieldMore:
 			part = fmt.Sprintf("%v more", c.New)
@@ -116,9 +116,9 @@ func describeChanges(changes []history.FieldChange) string {
 		case c.Field == history.FieldTags:
 			part += " (removed)"
 		case c.Old != nil:
-			part += " from " + valueWords(c.Old) + " to " + valueWords(c.New)
+			part += " from " + formatValue(c.Old) + " to " + formatValue(c.New)
 		case c.New != nil:
-			part += " to " + valueWords(c.New)
+			part += " to " + formatValue(c.New)
 		}
 		parts = append(parts, part)
 	}
@@ -139,7 +139,7 @@ var fieldNames = map[history.Field]string{
 	history.FieldSplit:           "share of version",
 }
 
-func fieldWords(c history.FieldChange) string {
+func fieldLabel(c history.FieldChange) string {
 	switch {
 	case c.IsVersion():
 		return "version"
@@ -150,7 +150,7 @@ func fieldWords(c history.FieldChange) string {
 	}
 }
 
-func valueWords(value any) string {
+func formatValue(value any) string {
 	switch value := value.(type) {
 	case nil:
 		return "none"

@@ -90,7 +90,7 @@ func apiInstanceChange(t *history.Transition) *api.InstanceChange {
 		Address:    t.Address,
 		From:       t.From.String(),
 		To:         t.To.String(),
-		Rule:       c.Rule.String(),
+		Cause:      c.Code.String(),
 		NewProcess: c.NewProcess,
 		NewVersion: c.NewVersion,
 		Changes:    apiFieldChanges(c.Changes),
@@ -99,12 +99,12 @@ func apiInstanceChange(t *history.Transition) *api.InstanceChange {
 		Period:     c.Period,
 		Host:       c.Host,
 	}
-	if c.Rule == history.RuleMaintenance {
+	if c.Code == history.CauseMaintenance {
 		change.Reason = c.Text
 	} else {
 		change.Output = c.Text
 	}
-	if c.Rule == history.RuleLeaseExpired {
+	if c.Code == history.CauseLeaseExpired {
 		change.Since = c.Since.String()
 	}
 	if exit := c.Exit; exit != nil {

@@ -43,7 +43,7 @@ func (s *Source) List(ctx context.Context) ([]registrar.Entry, []Status, error) 
 		return nil, nil, localError(err)
 	}
 	local.view.me = me
-	return s.listDespiteProblems(local.view, read(ctx, s.Remote, s.Services))
+	return s.listBestEffort(local.view, read(ctx, s.Remote, s.Services))
 }
 
 // Follow returns a source that lists after each change in either cluster. It logs where each service
@@ -73,7 +73,7 @@ func (s *Source) Follow(log *slog.Logger) registrar.Source {
 			case local.err != nil:
 				update(nil, localError(local.err))
 			case local.hasArrived() && remote.hasArrived():
-				entries, statuses, err := s.listDespiteProblems(local.view, remote)
+				entries, statuses, err := s.listBestEffort(local.view, remote)
 				update(entries, err)
 				changes.report(statuses)
 			}
@@ -81,9 +81,9 @@ func (s *Source) Follow(log *slog.Logger) registrar.Source {
 	}
 }
 
-// listDespiteProblems returns a list even if the other cluster fails or a permission is missing. The error
+// listBestEffort returns a list even if the other cluster fails or a permission is missing. The error
 // is then a [registrar.StaleError].
-func (s *Source) listDespiteProblems(local *view, remote result) ([]registrar.Entry, []Status, error) {
+func (s *Source) listBestEffort(local *view, remote result) ([]registrar.Entry, []Status, error) {
 	if remote.view != nil && remote.view.clusterID == local.clusterID {
 		remote = result{err: errSameCluster}
 	}

@@ -164,7 +164,7 @@ func TestLastListAppliesWhileTheLinkIsDown(t *testing.T) {
 			east.wantCopies(20*time.Minute, "a.west")
 			east.register("a")
 			east.wantCopies(moment, "")
-			if age := p.metric("muster_sync_list_age_seconds"); age < 20*60 {
+			if age := p.metric("muster_sync_source_age_seconds"); age < 20*60 {
 				t.Errorf("the list is %v s old, want at least 20 minutes", age)
 			}
 			w.wantLog("continuing with last known state", 1)

@@ -68,7 +68,7 @@ func (s *Source) serviceNames(local, remote *view) []string {
 
 // copiesOf returns what a failover of a service would register, and what it would have to refuse.
 func (s *Source) copiesOf(name string, local, remote *view) (copies, refused []registrar.Entry) {
-	for _, original := range inBestStanding(remote, name) {
+	for _, original := range bestRankedOriginals(remote, name) {
 		e := s.copyOf(original)
 		if e.Err == nil {
 			e.Err = local.me.Require(auth.Write, name)
@@ -89,8 +89,8 @@ func originals(v *view, name string) []*registry.Instance {
 	})
 }
 
-// inBestStanding returns the originals that the DNS of their cluster would return.
-func inBestStanding(v *view, name string) []*registry.Instance {
+// bestRankedOriginals returns the originals that the DNS of their cluster would return.
+func bestRankedOriginals(v *view, name string) []*registry.Instance {
 	instances := originals(v, name)
 	if len(instances) == 0 {
 		return nil
@@ -144,7 +144,7 @@ func (s *Source) copyOf(original *registry.Instance) registrar.Entry {
 	// The owner is also the first part of the ID, where [sitecopy.Site] finds the site.
 	id := registrar.CopyID(s.Owner, s.Owner, original.ID)
 	instance, err := registrar.Prepare(s.Owner, registry.Instance{
-		Service:  original.Spelling(),
+		Service:  original.DisplayService(),
 		ID:       id,
 		Address:  original.Address,
 		Port:     original.Port,

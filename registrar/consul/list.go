@@ -72,7 +72,7 @@ func (d *Datacenter) List(ctx context.Context) ([]registrar.Entry, error) {
 	d.copied = nil
 	for _, e := range entries {
 		if e.Instance.ID != "" { // A refused instance counts too, because it may keep a copy.
-			d.copied = append(d.copied, e.Instance.Spelling())
+			d.copied = append(d.copied, e.Instance.DisplayService())
 		}
 	}
 	return entries, nil

@@ -200,7 +200,7 @@ func (e *Engine) note(event events.Message) {
 	c := e.containers[id]
 	switch {
 	case event.Action == streamOpened:
-		e.makeAllDue()
+		e.scheduleAllInspections()
 	case strings.HasPrefix(string(event.Action), "exec"):
 		// These events are ignored, because each run of a health check causes three of them.
 	case event.Action == events.ActionRename: // The names come from the list.
@@ -213,7 +213,7 @@ func (e *Engine) note(event events.Message) {
 	}
 }
 
-func (e *Engine) makeAllDue() {
+func (e *Engine) scheduleAllInspections() {
 	e.listAt = time.Time{}
 	for _, c := range e.containers {
 		c.inspectAt = time.Time{}

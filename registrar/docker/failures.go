@@ -31,7 +31,7 @@ func (e *Engine) recordFailure(failure error) error {
 		e.Close()
 		e.api = newEngineAPI(library)
 	}
-	e.makeAllDue()
+	e.scheduleAllInspections()
 	return nil
 }
 

@@ -22,7 +22,7 @@ type childProcess struct {
 	killOrphans func() // see [killOnExit]; nil if the system can't do that
 }
 
-var signalsToPassOn = []os.Signal{
+var forwardedSignals = []os.Signal{
 	syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT,
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGCONT, syscall.SIGWINCH,
 }
@@ -37,7 +37,7 @@ func startChild(ctx context.Context, command *exec.Cmd) (*childProcess, error) {
 	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
 	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits
 	// that only if nothing here listens for them.
-	notIgnored := slices.DeleteFunc(slices.Clone(signalsToPassOn), signal.Ignored)
+	notIgnored := slices.DeleteFunc(slices.Clone(forwardedSignals), signal.Ignored)
 	signal.Notify(c.signals, notIgnored...)
 
 	inTerminal := hasTerminal()

@@ -28,7 +28,7 @@ func (k *keeper) awaitReady(ctx context.Context) {
 		// The reporter logs a hold, and Observe a registration that fails.
 		_, isHeld := errors.AsType[*client.HoldError](reason)
 		isLoggedElsewhere := isHeld || !k.isRegistered()
-		isDue := !isLogged && time.Since(start) >= slowStart
+		isDue := !isLogged && time.Since(start) >= slowStartupThreshold
 		if isDue && !isLoggedElsewhere {
 			isLogged = true
 			k.OnError(fmt.Errorf("not ready for traffic yet: %w; see 'muster why %s'", reason, k.Instance.Service))
@@ -42,9 +42,10 @@ func (k *keeper) awaitReady(ctx context.Context) {
 // isRegistered reports whether the current registration has succeeded at least once.
 func (k *keeper) isRegistered() bool { return !k.registration.Status().LastHeartbeat.IsZero() }
 
-// completeStartIfOutage takes the result of a request that comes before the registration. While the registry is
-// down, waiting would only make systemd kill an application that its callers still know.
-func (k *keeper) completeStartIfOutage(ctx context.Context, err error) {
+// markReadyOnOutage takes the result of a request that comes before the registration. While the
+// registry is down, waiting would only make systemd kill an application that its callers still
+// know.
+func (k *keeper) markReadyOnOutage(ctx context.Context, err error) {
 	if ctx.Err() != nil || k.Readiness.wasHeld() { // An outage never ends a hold.
 		return
 	}

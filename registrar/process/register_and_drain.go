@@ -86,13 +86,13 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	k.abort = child.terminate
 	k.start(ctx)
 
-	toldToStop := false
+	stopRequested := false
 	childErr := child.wait(ctx, func(childRuns context.Context) {
-		toldToStop = true
+		stopRequested = true
 		k.drain(childRuns)
 	})
 	var exit *registry.Exit
-	if !toldToStop {
+	if !stopRequested {
 		exit = exitOf(childErr)
 	}
 	k.close(ctx, exit)
@@ -213,7 +213,7 @@ func (k *keeper) awaitAddress(ctx context.Context) bool {
 	return k.retry(ctx, retryTimes{interval: time.Second}, func() error {
 		err := k.SetAddress(ctx, &k.Instance)
 		if err != nil && k.listensAtAnyAddress(ctx) {
-			k.completeStartIfOutage(ctx, err)
+			k.markReadyOnOutage(ctx, err)
 		}
 		return err
 	})
@@ -229,7 +229,7 @@ func (k *keeper) drain(ctx context.Context) {
 	}
 	draining, cancel := context.WithTimeout(context.WithoutCancel(ctx), k.Drain)
 	defer cancel()
-	k.giveBack(draining)
+	k.handBackToPredecessor(draining)
 	if err := k.registration.Drain(draining); err != nil && !errors.Is(err, registry.ErrSuperseded) {
 		k.OnError(err)
 	}
@@ -244,7 +244,7 @@ func (k *keeper) close(ctx context.Context, exit *registry.Exit) {
 		exit = &registry.Exit{Status: statusFailed} // The child's own status would only show the SIGTERM.
 	}
 	if k.registration != nil {
-		k.giveBack(ctx)
+		k.handBackToPredecessor(ctx)
 		if err := k.deregister(ctx, exit); err != nil {
 			k.OnError(err)
 			return
@@ -285,8 +285,9 @@ func (k *keeper) reportFailedStart(ctx context.Context, exit *registry.Exit) {
 	}
 }
 
-// slowStart is how long the application may need for a step of its start before the user is told.
-const slowStart = 10 * time.Second
+// slowStartupThreshold is how long the application may need for a step of its start before the user
+// is told.
+const slowStartupThreshold = 10 * time.Second
 
 // retryTimes has the times of [keeper.retry].
 type retryTimes struct {

@@ -125,8 +125,8 @@ func (f *fixture) wantNewest(rule string, exit *registry.Exit) *api.InstanceChan
 	if newest.Exit != nil {
 		got = &newest.Exit.Exit
 	}
-	if newest.Rule != rule || !reflect.DeepEqual(got, exit) {
-		f.t.Fatalf("got %s with the exit %+v, want %s with %+v", newest.Rule, got, rule, exit)
+	if newest.Cause != rule || !reflect.DeepEqual(got, exit) {
+		f.t.Fatalf("got %s with the exit %+v, want %s with %+v", newest.Cause, got, rule, exit)
 	}
 	return newest
 }

@@ -55,7 +55,7 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 	own, _ := sockets.SplitOwn(sockets.ListeningAt(k.Instance.Port))
 	holdsPort := len(own) > 0
 	stored, err := k.readInstance(ctx)
-	k.completeStartIfOutage(ctx, err)
+	k.markReadyOnOutage(ctx, err)
 	switch {
 	case stored == nil && holdsPort: // also after an error: the holder of the port need not wait for a read
 		return client.InBackground(), nil
@@ -78,7 +78,7 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 	listensItself := holdsPort || probedItself
 	if otherListens && !listensItself {
 		return nil, fmt.Errorf("%s %s is already registered and %w; stop that process or choose another port",
-			stored.Spelling(), stored.ID, ErrPortTaken)
+			stored.DisplayService(), stored.ID, ErrPortTaken)
 	}
 	if len(others) > 0 && stored.RegistrationID != "" {
 		k.predecessor = &predecessor{document: *stored, sockets: others}
@@ -117,8 +117,9 @@ func (k *keeper) socketsOfOthers(ctx context.Context, i *registry.Instance) []so
 	})
 }
 
-// giveBack follows rule 2. Afterwards this process is superseded, so its deregistration does nothing.
-func (k *keeper) giveBack(ctx context.Context) {
+// handBackToPredecessor follows rule 2. Afterwards this process is superseded, so its
+// deregistration does nothing.
+func (k *keeper) handBackToPredecessor(ctx context.Context) {
 	p := k.predecessor
 	k.predecessor = nil
 	if p == nil || !p.stillListens() {

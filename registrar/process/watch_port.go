@@ -23,7 +23,7 @@ const (
 
 // awaitPort returns false if ctx ends before the port of the instance is open.
 func (k *keeper) awaitPort(ctx context.Context) bool {
-	return k.retry(ctx, retryTimes{interval: startInterval, quiet: slowStart}, func() error {
+	return k.retry(ctx, retryTimes{interval: startInterval, quiet: slowStartupThreshold}, func() error {
 		if k.CheckForwarder != nil {
 			if err := k.checkForwarder(ctx); err != nil {
 				return err
@@ -32,7 +32,7 @@ func (k *keeper) awaitPort(ctx context.Context) bool {
 		if !k.WatchPort {
 			return nil
 		}
-		return tryPort(ctx, &k.Instance)
+		return probePort(ctx, &k.Instance)
 	})
 }
 
@@ -56,7 +56,7 @@ func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
 	if !k.WatchPort || len(sockets.ListeningAt(k.Instance.Port)) > 0 {
 		return true
 	}
-	return tryPort(ctx, &registry.Instance{Address: "localhost", Port: k.Instance.Port}) == nil
+	return probePort(ctx, &registry.Instance{Address: "localhost", Port: k.Instance.Port}) == nil
 }
 
 // reportPort reports to the registry and the supervisor when the port is closed or opened again, until
@@ -67,7 +67,7 @@ func (k *keeper) reportPort(ctx context.Context, r *client.Registration) {
 	k.Readiness.setPortClosed(false)
 	for concurrent.Sleep(ctx, portInterval) {
 		// The errors of Report are ignored, because the client retries a report that has failed.
-		err := tryPort(ctx, &k.Instance)
+		err := probePort(ctx, &k.Instance)
 		switch {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
 			open = false
@@ -81,10 +81,10 @@ func (k *keeper) reportPort(ctx context.Context, r *client.Registration) {
 	}
 }
 
-// tryPort opens and closes a connection to an instance. If its address does not belong to this
+// probePort opens and closes a connection to an instance. If its address does not belong to this
 // machine, the same port of localhost counts too: a machine behind NAT may be unable to reach its
 // own public address.
-func tryPort(ctx context.Context, instance *registry.Instance) error {
+func probePort(ctx context.Context, instance *registry.Instance) error {
 	connect := func(host string) error {
 		dialer := net.Dialer{Timeout: portInterval}
 		conn, err := dialer.DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(instance.Port)))

@@ -33,7 +33,7 @@ func (r ReportHealth) Next(old *registry.Instance, at registry.Revision) (*regis
 	if old == nil {
 		return nil, instanceNotFound(r.Service, r.ID)
 	}
-	if err := old.VerifyProcess(r.RegistrationID); err != nil {
+	if err := old.CheckRegistrationID(r.RegistrationID); err != nil {
 		return nil, err
 	}
 	return at.ReportHealth(old, r.Check, r.Report, r.RegistrationID)

@@ -13,10 +13,10 @@ type Register struct {
 	Instance registry.Instance // normalized; the registry keeps its slices, maps and pointers without a copy
 	If       Precondition
 
-	// Again means that the process has registered the instance before. So it is not a new process,
-	// and the operation fails with [registry.ErrSuperseded] if the instance has another
+	// Reregister means that the process has registered the instance before. So it is not a new
+	// process, and the operation fails with [registry.ErrSuperseded] if the instance has another
 	// registration ID.
-	Again bool
+	Reregister bool
 
 	// HostIndex is the index at which a named host of Consul's API was read, or 0. It keeps one
 	// tenant from changing the address of the host while another tenant adds an instance to it. A
@@ -44,8 +44,8 @@ func (r Register) Next(old *registry.Instance, at registry.Revision) (*registry.
 	if err := r.If.check(old, r.Instance.Service, r.Instance.ID); err != nil {
 		return nil, err
 	}
-	if r.Again && old != nil {
-		if err := old.VerifyProcess(r.Instance.RegistrationID); err != nil {
+	if r.Reregister && old != nil {
+		if err := old.CheckRegistrationID(r.Instance.RegistrationID); err != nil {
 			return nil, err
 		}
 	}
@@ -105,7 +105,7 @@ func (d Deregister) Next(old *registry.Instance, _ registry.Revision) (*registry
 	if old == nil {
 		return nil, instanceNotFound(d.Service, d.ID)
 	}
-	if err := old.VerifyProcess(d.RegistrationID); err != nil {
+	if err := old.CheckRegistrationID(d.RegistrationID); err != nil {
 		return nil, err
 	}
 	return nil, d.If.check(old, d.Service, d.ID)

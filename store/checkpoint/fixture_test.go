@@ -147,7 +147,7 @@ func newTransition(n uint64) *history.Transition {
 		Header: history.Header{Service: "orders", Index: n, Term: n / 10, Time: int64(n)},
 		ID:     fmt.Sprint("i", n),
 		To:     history.ConditionHealthy,
-		Cause:  &history.Cause{Rule: history.RuleRegistered},
+		Cause:  &history.Cause{Code: history.CauseRegistered},
 	}
 }
 

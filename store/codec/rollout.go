@@ -26,7 +26,7 @@ func RolloutReason(c *Coder, number protowire.Number, name string, r *registry.R
 	})
 }
 
-func rolloutFigures(c *Coder, number protowire.Number, name string, f *registry.RolloutFigures) {
+func rolloutFigures(c *Coder, number protowire.Number, name string, f *registry.RolloutStats) {
 	message(c, number, name, func() {
 		Number(c, 1, "calls", &f.Calls)
 		Number(c, 2, "successful", &f.Successful)

@@ -53,7 +53,7 @@ func (x *Index) RecordFailedStart(history History, o Origin, start FailedStart, 
 		Address: start.Address,
 		From:    ConditionOf(current),
 		To:      ConditionOf(current),
-		Cause:   &Cause{Rule: RuleStartFailed, Exit: newExit(start.Exit)},
+		Cause:   &Cause{Code: CauseStartFailed, Exit: newExit(start.Exit)},
 	}
 	t.copyStrings()
 	x.mu.Lock()
@@ -68,9 +68,9 @@ func (x *Index) addExit(history History, t *Transition, instances int) History {
 	numbers := x.lists.get(listOf(t))
 	start := startOfLastRun(history, numbers)
 	if t.From != t.To && neverWasHealthy(history, numbers[start:]) {
-		t.Cause.Rule = RuleStartFailed
+		t.Cause.Code = CauseStartFailed
 	}
-	x.counts[t.To][t.Cause.Rule].Add(1)
+	x.counts[t.To][t.Cause.Code].Add(1)
 
 	t.Cause.Exit.First = t.Time
 	var replaced []uint64
@@ -96,13 +96,13 @@ func (x *Index) addExit(history History, t *Transition, instances int) History {
 func startOfLastRun(history History, numbers []uint64) int {
 	for n, number := range slices.Backward(numbers) {
 		t := transitionAt(history, number)
-		switch t.Cause.Rule {
-		case RuleRegistered:
+		switch t.Cause.Code {
+		case CauseRegistered:
 			if t.From == ConditionAbsent || t.Cause.NewProcess {
 				return n
 			}
 			return len(numbers)
-		case RuleReported, RuleCheckPassed, RuleCheckFailed, RuleCheckTimeout, RuleCheckNotRun:
+		case CauseReported, CauseCheckPassed, CauseCheckFailed, CauseCheckTimeout, CauseCheckNotRun:
 		default:
 			return len(numbers)
 		}
@@ -122,7 +122,7 @@ func neverWasHealthy(history History, run []uint64) bool {
 // continuesLoop reports whether an exit continues the crash loop of the transition with a number.
 func (x *Index) continuesLoop(history History, t *Transition, number uint64) bool {
 	previous := transitionAt(history, number)
-	if previous.Cause.Rule != t.Cause.Rule || !t.endsLike(previous) {
+	if previous.Cause.Code != t.Cause.Code || !t.endsLike(previous) {
 		return false
 	}
 	if t.budget() == budgetConditions {

@@ -58,7 +58,7 @@ func (s *supervisor) want(t *testing.T, want ...string) {
 	t.Helper()
 	var got []string
 	for _, r := range slices.Backward(s.index.OfInstance(s.history, "orders", "p1", math.MaxUint64)) {
-		line := r.Version + " " + r.Cause.Rule.String()
+		line := r.Version + " " + r.Cause.Code.String()
 		if r.Cause.NewVersion {
 			line += " (new)"
 		}

@@ -23,7 +23,7 @@ func newTransition(n uint64, cause Cause) *Transition {
 // changeHistory adds and removes random transitions.
 func changeHistory(t *rapid.T, h History) History {
 	for range rapid.IntRange(0, 600).Draw(t, "transitions") {
-		h = h.Add(newTransition(h.Next(), Cause{Rule: RuleRegistered}))
+		h = h.Add(newTransition(h.Next(), Cause{Code: CauseRegistered}))
 	}
 	for range rapid.IntRange(0, 50).Draw(t, "removed") {
 		for number := range h.Since(h.First() + uint64(rapid.IntRange(0, 700).Draw(t, "number"))) {
@@ -50,7 +50,7 @@ func TestHashOfHistory(t *testing.T) {
 func TestTransitionsShareTheirCauseAndClient(t *testing.T) {
 	var h History
 	for n, node := range []string{"n1", "n1", "n2"} {
-		cause := Cause{Rule: RuleLeaseExpired, Cause: operation.Cause{Period: 3, SeenBy: []string{node}}}
+		cause := Cause{Code: CauseLeaseExpired, Cause: operation.Cause{Period: 3, SeenBy: []string{node}}}
 		h = h.Add(newTransition(uint64(n), cause))
 	}
 	a, b, c := transitionAt(h, 0), transitionAt(h, 1), transitionAt(h, 2)
@@ -76,14 +76,14 @@ func sampleRecords() []Record {
 		{Field: FieldSplit, Key: "v", Old: 0.0, New: 3.07},
 		{Field: FieldRoutes},
 	}
-	figures := registry.RolloutFigures{
+	figures := registry.RolloutStats{
 		Calls: 1, Successful: 2, Failed: 3, ClientErrors: 4, Crashes: 5, Median: 6, P90: 7, Stalled: 8,
 	}
 	return []Record{
 		&Transition{
 			Header: header, ID: "i", Version: "v", Address: "e", From: ConditionHealthy, To: ConditionUnknown,
 			Cause: &Cause{
-				Rule: RuleExited, NewProcess: true, NewVersion: true, Check: "f", Text: "g", Host: "h",
+				Code: CauseExited, NewProcess: true, NewVersion: true, Check: "f", Text: "g", Host: "h",
 				Changes: changes,
 				Cause:   operation.Cause{SeenBy: []string{"n1"}, Period: 6, Since: operation.SinceNodeLost},
 				Exit:    &Exit{Exit: registry.Exit{Status: 7, Signal: "SIGKILL"}, Count: 8, First: 9},
@@ -136,14 +136,14 @@ func TestCausesDifferInEveryField(t *testing.T) {
 
 func TestDecodeRecordRejectsInvalidRecords(t *testing.T) {
 	header := Header{Service: "a"}
-	registered := &Cause{Rule: RuleRegistered}
+	registered := &Cause{Code: CauseRegistered}
 	for name, bad := range map[string]Record{
-		"unknown rule":           &Transition{Header: header, ID: "b", Cause: &Cause{Rule: NumRules}},
+		"unknown rule":           &Transition{Header: header, ID: "b", Cause: &Cause{Code: NumCauses}},
 		"unknown condition":      &Transition{Header: header, ID: "b", To: NumConditions, Cause: registered},
 		"no ID":                  &Transition{Header: header, Cause: registered},
 		"no service":             &Transition{ID: "b", Cause: registered},
 		"no cause":               &Transition{Header: header, ID: "b"},
-		"no exit":                &Transition{Header: header, ID: "b", Cause: &Cause{Rule: RuleExited}},
+		"no exit":                &Transition{Header: header, ID: "b", Cause: &Cause{Code: CauseExited}},
 		"no stage":               &RolloutChange{Header: header},
 		"no site":                &Failover{Header: header},
 		"another service":        &IncidentChange{Header: header, Incident: Incident{Service: "b"}},

@@ -16,7 +16,7 @@ import (
 // What is recorded depends on the index. So everything in it except the counts must follow from the
 // history alone, or a node that has loaded a snapshot would record something else than the others.
 type Index struct {
-	counts [NumConditions][NumRules]atomic.Uint64
+	counts [NumConditions][NumCauses]atomic.Uint64
 
 	mu        sync.Mutex
 	lists     lists                    // of the budgets that are limited by instance

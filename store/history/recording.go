@@ -17,7 +17,7 @@ func (x *Index) Record(history History, o Origin, change operation.Change) Histo
 		return history
 	}
 	cause := Explain(change)
-	detailsChanged := cause.NewProcess || cause.Changes != nil || cause.Rule == RuleMaintenance
+	detailsChanged := cause.NewProcess || cause.Changes != nil || cause.Code == CauseMaintenance
 	// If a check has failed first, only the lease tells that the process no longer runs or is cut off.
 	fellSilent := from == ConditionUnhealthy && cause.IsLostHeartbeat()
 	isWorthRecording := from != to || detailsChanged || fellSilent
@@ -39,14 +39,14 @@ func (x *Index) Record(history History, o Origin, change operation.Change) Histo
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	bringsVersion := from == ConditionAbsent || slices.ContainsFunc(cause.Changes, FieldChange.IsVersion)
-	if cause.Rule == RuleRegistered && bringsVersion {
+	if cause.Code == CauseRegistered && bringsVersion {
 		cause.NewVersion = x.known.isNewVersion(t)
 	}
 	t.Cause = cause.shared()
 	if cause.Exit != nil {
 		return x.addExit(history, t, o.Instances)
 	}
-	x.counts[to][cause.Rule].Add(1)
+	x.counts[to][cause.Code].Add(1)
 	return x.addWithinLimits(history, t, o.Instances)
 }
 
@@ -88,6 +88,6 @@ func (x *Index) record(history History, o Origin, r Record) History {
 }
 
 // Count returns how many transitions to a condition this node has recorded since its start.
-func (x *Index) Count(to Condition, rule Rule) uint64 {
-	return x.counts[to][rule].Load()
+func (x *Index) Count(to Condition, code CauseCode) uint64 {
+	return x.counts[to][code].Load()
 }

@@ -45,9 +45,9 @@ func (r *recorder) record(op operation.Operation, old, next *registry.Instance) 
 	r.history = r.index.Record(r.history, origin, operation.Change{Old: old, New: next, Op: op})
 }
 
-func (r *recorder) rules(n int) (rules []Rule) {
+func (r *recorder) rules(n int) (rules []CauseCode) {
 	for _, t := range r.index.OfInstance(r.history, "orders", idOf(n), math.MaxUint64) {
-		rules = append(rules, t.Cause.Rule)
+		rules = append(rules, t.Cause.Code)
 	}
 	return rules
 }
@@ -110,8 +110,8 @@ func TestHistoryRemovesOldestTransitions(t *testing.T) {
 	for n := 512; n < 1024; n++ {
 		r.record(operation.Deregister{}, version(n, 1), nil)
 	}
-	both := []Rule{RuleDeregistered, RuleRegistered}
-	for n, want := range map[int][]Rule{0: nil, 511: nil, 512: both, 1023: both, 1024: {RuleRegistered}} {
+	both := []CauseCode{CauseDeregistered, CauseRegistered}
+	for n, want := range map[int][]CauseCode{0: nil, 511: nil, 512: both, 1023: both, 1024: {CauseRegistered}} {
 		if got := r.rules(n); !slices.Equal(got, want) {
 			t.Errorf("instance %d has the transitions %v, want %v", n, got, want)
 		}
@@ -266,13 +266,13 @@ func BenchmarkTwoWeeksMemory(b *testing.B) {
 // The limits only protect a node if the estimates are not below the real memory. Here no two records share anything.
 func TestSizesAreNotUnderestimated(t *testing.T) {
 	for name, next := range map[string]func(n int) Record{
-		"registration": func(n int) Record { return transitionOf(n, Cause{Rule: RuleRegistered}) },
+		"registration": func(n int) Record { return transitionOf(n, Cause{Code: CauseRegistered}) },
 		"check": func(n int) Record {
-			return transitionOf(n, Cause{Rule: RuleCheckFailed, Check: "http", Text: idOf(n), Cause: operation.Cause{
+			return transitionOf(n, Cause{Code: CauseCheckFailed, Check: "http", Text: idOf(n), Cause: operation.Cause{
 				SeenBy: []string{"n1", "n2"},
 			}})
 		},
-		"exit": func(n int) Record { return transitionOf(n, Cause{Rule: RuleExited, Exit: &Exit{Count: n}}) },
+		"exit": func(n int) Record { return transitionOf(n, Cause{Code: CauseExited, Exit: &Exit{Count: n}}) },
 		"policy": func(n int) Record {
 			return &PolicyChange{Changes: []FieldChange{{Field: FieldPinHeader, Old: idOf(n), New: idOf(n)}}}
 		},

@@ -57,57 +57,57 @@ func (c Condition) String() string {
 	return [NumConditions]string{"absent", "healthy", "unhealthy", "unknown", "maintenance"}[c]
 }
 
-// Rule is the reason code of a [Transition]. The numbers are part of the replicated state.
-type Rule uint8
+// CauseCode is the reason code of a [Transition]. The numbers are part of the replicated state.
+type CauseCode uint8
 
-// The rules.
+// The cause codes.
 const (
-	RuleRegistered Rule = iota + 1
-	RuleDeregistered
-	RuleReported
-	RuleMaintenance
-	RuleLeaseExpired
-	RuleLeaseRevived
-	RuleLeaseReaped // the instance was deregistered because its lease expired or a check failed long ago
-	RuleCheckPassed
-	RuleCheckFailed  // the instance responded that it is unhealthy, or refused the connection
-	RuleCheckTimeout // the instance did not respond
-	RuleCheckNotRun  // the check could not run, for example because its address is forbidden
-	RuleRestored     // an operator replaced the whole state with a snapshot
-	RuleHost         // a check of the instance's host has changed
-	RuleExited       // the process has ended without being told to stop, and was deregistered
-	RuleStartFailed  // the process has ended before it was healthy, and may never have been registered
+	CauseRegistered CauseCode = iota + 1
+	CauseDeregistered
+	CauseReported
+	CauseMaintenance
+	CauseLeaseExpired
+	CauseLeaseRevived
+	CauseLeaseReaped // the instance was deregistered because its lease expired or a check failed long ago
+	CauseCheckPassed
+	CauseCheckFailed  // the instance responded that it is unhealthy, or refused the connection
+	CauseCheckTimeout // the instance did not respond
+	CauseCheckNotRun  // the check could not run, for example because its address is forbidden
+	CauseRestored     // an operator replaced the whole state with a snapshot
+	CauseHost         // a check of the instance's host has changed
+	CauseExited       // the process has ended without being told to stop, and was deregistered
+	CauseStartFailed  // the process has ended before it was healthy, and may never have been registered
 
-	NumRules // one more than the highest rule
+	NumCauses // one more than the highest code
 )
 
-// String returns the code of the rule in the API and in metrics.
-func (r Rule) String() string {
-	return [NumRules]string{
-		RuleRegistered:   "registered",
-		RuleDeregistered: "deregistered",
-		RuleReported:     "reported",
-		RuleMaintenance:  "maintenance",
-		RuleLeaseExpired: "lease_expired",
-		RuleLeaseRevived: "lease_revived",
-		RuleLeaseReaped:  "lease_reaped",
-		RuleCheckPassed:  "check_passed",
-		RuleCheckFailed:  "check_failed",
-		RuleCheckTimeout: "check_silent",
-		RuleCheckNotRun:  "check_not_run",
-		RuleRestored:     "restored",
-		RuleHost:         "host",
-		RuleExited:       "exited",
-		RuleStartFailed:  "start_failed",
+// String returns the name of the code in the API and in metrics.
+func (r CauseCode) String() string {
+	return [NumCauses]string{
+		CauseRegistered:   "registered",
+		CauseDeregistered: "deregistered",
+		CauseReported:     "reported",
+		CauseMaintenance:  "maintenance",
+		CauseLeaseExpired: "lease_expired",
+		CauseLeaseRevived: "lease_revived",
+		CauseLeaseReaped:  "lease_reaped",
+		CauseCheckPassed:  "check_passed",
+		CauseCheckFailed:  "check_failed",
+		CauseCheckTimeout: "check_silent",
+		CauseCheckNotRun:  "check_not_run",
+		CauseRestored:     "restored",
+		CauseHost:         "host",
+		CauseExited:       "exited",
+		CauseStartFailed:  "start_failed",
 	}[r]
 }
 
 // MaxTextBytes limits [Cause.Text].
 const MaxTextBytes = 256
 
-// Cause has the rule of a [Transition], and the facts that belong to it.
+// Cause has the code of a [Transition], and the facts that belong to it.
 type Cause struct {
-	Rule Rule
+	Code CauseCode
 
 	// NewProcess means that another process has registered the instance, although the previous one had
 	// not deregistered it.
@@ -123,28 +123,28 @@ type Cause struct {
 	operation.Cause
 
 	Changes []FieldChange // how the registration differs from the one that it replaced
-	Exit    *Exit         // only with [RuleExited] and [RuleStartFailed]
+	Exit    *Exit         // only with [CauseExited] and [CauseStartFailed]
 }
 
-// plainCauses has the causes that consist of a rule. Most registrations and deregistrations have
+// plainCauses has the causes that consist of only a code. Most registrations and deregistrations have
 // one, so they need no memory of their own.
-var plainCauses = func() (causes [NumRules]Cause) {
-	for rule := range NumRules {
-		causes[rule].Rule = rule
+var plainCauses = func() (causes [NumCauses]Cause) {
+	for code := range NumCauses {
+		causes[code].Code = code
 	}
 	return causes
 }()
 
 // shared returns a pointer to an equal cause, which must not be changed.
 func (c Cause) shared() *Cause {
-	if plain := &plainCauses[c.Rule]; c.equal(plain) {
+	if plain := &plainCauses[c.Code]; c.equal(plain) {
 		return plain
 	}
 	return new(c) // A pointer to the parameter would always allocate memory.
 }
 
 func (c *Cause) equal(other *Cause) bool {
-	return c.Rule == other.Rule &&
+	return c.Code == other.Code &&
 		c.NewProcess == other.NewProcess &&
 		c.NewVersion == other.NewVersion &&
 		c.Check == other.Check &&
@@ -158,39 +158,39 @@ func (c *Cause) equal(other *Cause) bool {
 }
 
 // IsLostHeartbeat reports whether the lease of the instance has expired, and not that of a check.
-func (c *Cause) IsLostHeartbeat() bool { return c.Rule == RuleLeaseExpired && c.Check == "" }
+func (c *Cause) IsLostHeartbeat() bool { return c.Code == CauseLeaseExpired && c.Check == "" }
 
 // Explain returns the cause of a change, except for what only the history can tell. The result is a
 // part of the replicated state, so it must be the same on all nodes.
 func Explain(change operation.Change) (cause Cause) {
 	switch op := change.Op.(type) {
 	case nil:
-		cause = Cause{Rule: RuleRestored, Changes: changedFields(change.Old, change.New)}
+		cause = Cause{Code: CauseRestored, Changes: changedFields(change.Old, change.New)}
 	case operation.Register:
-		cause = Cause{Rule: RuleRegistered, Changes: changedFields(change.Old, change.New)}
+		cause = Cause{Code: CauseRegistered, Changes: changedFields(change.Old, change.New)}
 		cause.NewProcess = change.Old != nil && change.New.Supersedes(change.Old.RegistrationID)
 	case operation.Deregister:
-		cause = Cause{Rule: RuleDeregistered}
+		cause = Cause{Code: CauseDeregistered}
 		if op.Exit != nil {
-			cause = Cause{Rule: RuleExited, Exit: newExit(*op.Exit)}
+			cause = Cause{Code: CauseExited, Exit: newExit(*op.Exit)}
 		}
 	case operation.ReportHealth:
-		cause = Cause{Rule: RuleReported, Check: op.Check, Text: op.Report.Output}
+		cause = Cause{Code: CauseReported, Check: op.Check, Text: op.Report.Output}
 	case operation.SetMaintenance:
-		cause = Cause{Rule: RuleMaintenance, Text: op.Maintenance.Reason}
+		cause = Cause{Code: CauseMaintenance, Text: op.Maintenance.Reason}
 	case operation.ExpireLease:
-		cause = Cause{Rule: RuleLeaseExpired, Check: op.Check, Cause: op.Cause}
+		cause = Cause{Code: CauseLeaseExpired, Check: op.Check, Cause: op.Cause}
 	case operation.ReviveLease:
-		cause = Cause{Rule: RuleLeaseRevived, Cause: op.Cause}
+		cause = Cause{Code: CauseLeaseRevived, Cause: op.Cause}
 	case operation.DeregisterExpired:
-		cause = Cause{Rule: RuleLeaseReaped, Check: op.Check, Cause: op.Cause}
+		cause = Cause{Code: CauseLeaseReaped, Check: op.Check, Cause: op.Cause}
 	case operation.FollowHost, operation.FollowHostMaintenance:
-		cause = Cause{Rule: RuleHost, Check: change.New.FailingHostCheck}
+		cause = Cause{Code: CauseHost, Check: change.New.FailingHostCheck}
 		if m := change.New.Maintenance; m != change.Old.Maintenance {
-			cause = Cause{Rule: RuleMaintenance, Text: m.Reason, Host: cmp.Or(m.Host, change.Old.Maintenance.Host)}
+			cause = Cause{Code: CauseMaintenance, Text: m.Reason, Host: cmp.Or(m.Host, change.Old.Maintenance.Host)}
 		}
 	case operation.UpdateCheck:
-		cause = Cause{Rule: ruleOfCheck(op), Check: op.Check, Text: op.Report.Output, Cause: op.Cause}
+		cause = Cause{Code: ruleOfCheck(op), Check: op.Check, Text: op.Report.Output, Cause: op.Cause}
 	}
 
 	// The strings are copied, because a substring would keep the whole operation in memory.
@@ -204,16 +204,16 @@ func Explain(change operation.Change) (cause Cause) {
 	return cause
 }
 
-func ruleOfCheck(op operation.UpdateCheck) Rule {
+func ruleOfCheck(op operation.UpdateCheck) CauseCode {
 	switch {
 	case op.Report.Status == registry.Unknown:
-		return RuleCheckNotRun
+		return CauseCheckNotRun
 	case op.Report.Status != registry.Unhealthy:
-		return RuleCheckPassed
+		return CauseCheckPassed
 	case op.Reason == registry.ReasonTimeout:
-		return RuleCheckTimeout
+		return CauseCheckTimeout
 	default:
-		return RuleCheckFailed
+		return CauseCheckFailed
 	}
 }
 
@@ -244,7 +244,7 @@ func (t *Transition) budget() budget {
 	switch {
 	case t.From != t.To, t.Cause.NewProcess, t.Cause.NewVersion, t.Cause.IsLostHeartbeat():
 		return budgetConditions
-	case t.Cause.Rule == RuleStartFailed:
+	case t.Cause.Code == CauseStartFailed:
 		return budgetFailedStarts
 	default:
 		return budgetUpdates
@@ -254,7 +254,7 @@ func (t *Transition) budget() budget {
 func (t *Transition) size() int {
 	size := transitionBytes + len(t.ID) + len(t.Version) + len(t.Address)
 	c := t.Cause
-	if c.equal(&plainCauses[c.Rule]) {
+	if c.equal(&plainCauses[c.Code]) {
 		return size
 	}
 	size += causeBytes + len(c.Check) + len(c.Text) + len(c.Host) + sizeOfStrings(c.SeenBy) + sizeOfChanges(c.Changes)
@@ -265,10 +265,10 @@ func (t *Transition) size() int {
 }
 
 func (t *Transition) isComplete() bool {
-	if t.ID == "" || t.Cause == nil || t.Cause.Rule == 0 {
+	if t.ID == "" || t.Cause == nil || t.Cause.Code == 0 {
 		return false
 	}
-	needsExit := t.Cause.Rule == RuleExited || t.Cause.Rule == RuleStartFailed
+	needsExit := t.Cause.Code == CauseExited || t.Cause.Code == CauseStartFailed
 	return needsExit == (t.Cause.Exit != nil)
 }
 
@@ -282,7 +282,7 @@ func (t *Transition) fields(c *codec.Coder) {
 }
 
 func (c *Cause) fields(coder *codec.Coder) {
-	codec.Enum(coder, 1, "rule", &c.Rule, NumRules)
+	codec.Enum(coder, 1, "cause", &c.Code, NumCauses)
 	codec.Bool(coder, 2, "new_process", &c.NewProcess)
 	codec.Bool(coder, 3, "new_version", &c.NewVersion)
 	codec.String(coder, 4, "check", &c.Check)

@@ -86,7 +86,7 @@ func TestExplainNamesEveryField(t *testing.T) {
 
 func TestExplainCheckThatCouldNotRun(t *testing.T) {
 	op := operation.UpdateCheck{Report: registry.Report{Status: registry.Unknown}}
-	if got := Explain(operation.Change{Op: op}).Rule; got != RuleCheckNotRun {
-		t.Errorf("the rule is %s, want %s", got, RuleCheckNotRun)
+	if got := Explain(operation.Change{Op: op}).Code; got != CauseCheckNotRun {
+		t.Errorf("the rule is %s, want %s", got, CauseCheckNotRun)
 	}
 }

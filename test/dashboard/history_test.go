@@ -188,7 +188,7 @@ func TestMissingHistoryIsNotCalm(t *testing.T) {
 	b.await("#since-yesterday, .rail > p", `^(The history could not be updated\. ?){2}$`)
 
 	begin := time.Now().Add(-5 * time.Hour)
-	past.history.Store(&api.HistoryEventList{CompleteSince: &begin, More: true})
+	past.history.Store(&api.HistoryEventList{CompleteSince: &begin, Truncated: true})
 	b.await("#since-yesterday", `^The history is incomplete before [^.]+\.$`)
 	b.await(".rail > p", `^The history is incomplete before .* The oldest are omitted\.$`)
 	b.inspect("history-incomplete")

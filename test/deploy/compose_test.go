@@ -128,7 +128,7 @@ func TestComposeCluster(t *testing.T) {
 		for path, want := range map[string]string{
 			`query?query=sum(muster_ready{job="muster"})`: `,"3"]`,
 			`query?query=sum(up{job="muster-services"})`:  `,"3"]`,
-			"rules": "MusterWritesFail",
+			"rules": "MusterWritesFailing",
 		} {
 			await(t, func() error {
 				response, err := testcluster.Get(t.Context(), "http://127.0.0.1:9090/api/v1/"+path)

@@ -159,7 +159,7 @@ func benchmarkFlood(b *testing.B, kinds []string, flags ...string) {
 		}
 	}
 	b.ReportMetric(float64(slices.Max(slices.Collect(maps.Values(memory)))), "MiB-used")
-	b.ReportMetric(sumOfMetric(b, leader, "muster_refusals_total"), "refusals")
+	b.ReportMetric(sumOfMetric(b, leader, "muster_limit_exceeded_total"), "refusals")
 	b.ReportMetric(0, "ns/op")
 }
 

@@ -67,7 +67,7 @@ func TestLeases(t *testing.T) {
 				api.Heartbeat{Service: "leased", ID: "b", Digest: "another"}, api.Heartbeat{Service: "leased", ID: "c"})
 			differs, missing := []api.InstanceName{{Service: "leased", ID: "b"}},
 				[]api.InstanceName{{Service: "leased", ID: "c"}}
-			if got.Renewed != 1 || !slices.Equal(got.Differs, differs) || !slices.Equal(got.Missing, missing) {
+			if got.Renewed != 1 || !slices.Equal(got.Mismatched, differs) || !slices.Equal(got.Missing, missing) {
 				t.Errorf("%s returns %+v, want 1 renewed, %v different and %v missing", p.Name, got, differs, missing)
 			}
 		}

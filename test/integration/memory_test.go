@@ -69,7 +69,7 @@ func BenchmarkMemory(b *testing.B) {
 			}
 			refusals := 0.0
 			for _, p := range c.Nodes {
-				refusals += sumOfMetric(b, p, "muster_refusals_total")
+				refusals += sumOfMetric(b, p, "muster_limit_exceeded_total")
 			}
 			b.ReportMetric(sumOfMetric(b, c.Leader(), "muster_elections_total")-1, "elections") // after the first
 			b.ReportMetric(refusals, "refusals")

@@ -48,7 +48,7 @@ func startWatch(t *testing.T, c *client.Client, name, service string) *watch {
 	running.Go(func() {
 		for s, err := range c.Watch(ctx, service) {
 			switch {
-			case errors.Is(err, client.ErrNewHistory):
+			case errors.Is(err, client.ErrClusterReset):
 				t.Errorf("watch %s: %v, want the same history", name, err)
 			case err != nil:
 				t.Logf("watch %s: %v", name, err)
@@ -230,7 +230,7 @@ func registerDuringOutages(t testing.TB, ttl time.Duration) (failover, restart, 
 	mustCall(t, c.Nodes[1].HTTP, apiclient.Register(other))
 	repair = waitFor(t, func(context.Context) error {
 		p7, p8 := all[7].Status(), all[8].Status()
-		if p7.Reregistered != 1 || !errors.Is(p8.Reason, client.ErrReplaced) {
+		if p7.Reregistered != 1 || !errors.Is(p8.Reason, client.ErrOverwritten) {
 			return fmt.Errorf("p7 is %+v, p8 is %+v", p7, p8)
 		}
 		return nil

@@ -60,7 +60,7 @@ func testContainers(t *testing.T, tool string) {
 	e.awaitMetric("muster_sync_refused_entries 1\n")
 	e.run("touch /run/stopped; pid=$(cat /run/engine.pid); kill $pid; while kill -0 $pid; do sleep 0.1; done; " +
 		"sleep 2; rm /run/stopped")
-	e.awaitMetric("muster_sync_list_age_seconds 0.")
+	e.awaitMetric("muster_sync_source_age_seconds 0.")
 	e.awaitMetric("muster_sync_registry_age_seconds 0.")
 	e.muster("sync", "docker", "--remove", "--host-name", "another")
 	if after := e.muster("policy", "-o", "json"); after != before {

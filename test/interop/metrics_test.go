@@ -127,7 +127,7 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 	cluster := startWithTraffic(t, testcluster.Secure)
 	west := startOtherSite(t, cluster)
 	startPrometheus(t, cluster)
-	awaitResult(t, `muster_service_served_from_timestamp_seconds{service="search"}`)
+	awaitResult(t, `muster_service_failover_timestamp_seconds{service="search"}`)
 	west.Kill()
 	testcluster.Batch(t, cluster.Leader().HTTP, []string{
 		`{"register": {"service": "expired", "id": "a", "address": "127.0.0.4", "port": 8080, ` +
@@ -158,12 +158,12 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 		slices.Sort(got)
 		want := []string{
 			"MusterRolloutFailed payments",
-			"MusterServiceCallsFail broken",
+			"MusterServiceHighErrorRate broken",
 			"MusterServiceDown expired",
 			"MusterServiceDown removed",
 			"MusterServiceFailedOver web",
-			"MusterSyncSourceFails ", // from Kubernetes
-			"MusterSyncSourceFails ", // from west
+			"MusterSyncSourceFailing ", // from Kubernetes
+			"MusterSyncSourceFailing ", // from west
 		}
 		if !slices.Equal(got, want) {
 			time.Sleep(time.Second) // leaves the CPUs to the other processes

@@ -124,8 +124,8 @@ const (
 func (c client) tryRegistrations() {
 	for _, line := range []string{"PUT " + p1, "POST " + instances} {
 		created := c.call(201, line, full, "If-None-Match", "*", "Idempotency-Key", "key-"+line[:3])
-		c.call(200, line+"?again=true", full, "Muster-Cluster", created.header.Get("Muster-Cluster"))
-		c.call(409, line+"?again=true", strings.Replace(full, "own", "other", 1))
+		c.call(200, line+"?reregister=true", full, "Muster-Cluster", created.header.Get("Muster-Cluster"))
+		c.call(409, line+"?reregister=true", strings.Replace(full, "own", "other", 1))
 		c.call(412, line, full, "If-Match", `"1"`)
 		c.call(400, line, `{"address": "127.0.0.2", "port": 65536}`)
 		c.call(400, line, `{"address": "127.0.0.2", "port": 1, "colour": "red"}`)
@@ -180,7 +180,7 @@ func (c client) tryExits() {
 
 func (c client) tryBatches() {
 	c.call(201, "PUT "+instances+"/p2", minimal)
-	c.call(200, "POST /v1/batch?again=false", `{"operations": [
+	c.call(200, "POST /v1/batch?reregister=false", `{"operations": [
 		{"register": {"service": "payments", "id": "p3", "address": "127.0.0.3", "port": 1, "lease": {"ttl": "1s"}}},
 		{"deregister": {"service": "payments", "id": "p2"}},
 		{"health": {"service": "payments", "id": "p1", "status": "healthy", "registration_id": "own"}}]}`)

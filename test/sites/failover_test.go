@@ -171,7 +171,7 @@ func TestOtherSiteIsLost(t *testing.T) {
 	l.report("until an instance has started in east", "west", "east")
 	l.wantNoFailure("afterwards", "east")
 	east.wantDNS(service, local.machine.Address)
-	if age := eastMetric(t, "muster_sync_list_age_seconds"); age < 2*callTimeout.Seconds() {
+	if age := eastMetric(t, "muster_sync_source_age_seconds"); age < 2*callTimeout.Seconds() {
 		t.Errorf("the list is %v s old, want it to grow older while the source fails", age)
 	}
 }

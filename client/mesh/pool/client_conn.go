@@ -158,7 +158,7 @@ func (c *clientConn) explain(r *http.Request, err error) error {
 	case c.hasRejected(r, err):
 		return fmt.Errorf("%w: %w", ErrInvalidRequest, err)
 	}
-	if mistake := mistakeOf(r); mistake != "" {
+	if mistake := invalidRequestReason(r); mistake != "" {
 		return fmt.Errorf("%w: %s", ErrInvalidRequest, mistake)
 	}
 	return err
@@ -172,9 +172,10 @@ func (c *clientConn) hasRejected(r *http.Request, err error) bool {
 	return !interrupted && c.Capacity() > 0
 }
 
-// mistakeOf returns what is wrong with a request, or "". It knows the mistakes that net/http finds
-// only while it writes HTTP/1. net/http then closes the connection, and may report only that.
-func mistakeOf(r *http.Request) string {
+// invalidRequestReason returns what is wrong with a request, or "". It knows the mistakes that
+// net/http finds only while it writes HTTP/1. net/http then closes the connection, and may report
+// only that.
+func invalidRequestReason(r *http.Request) string {
 	isControl := func(c rune) bool { return c < ' ' || c == 0x7f }
 	if strings.ContainsFunc(r.URL.RequestURI(), isControl) {
 		return "URL contains a control character"

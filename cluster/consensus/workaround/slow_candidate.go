@@ -15,7 +15,7 @@ const (
 	pausedTimeouts = 4
 )
 
-var errCandidatePauses = errors.New("candidacy paused so that another node can become leader")
+var errCandidacyPaused = errors.New("candidacy paused so that another node can become leader")
 
 // candidacy counts the elections that this node has started in consecutive terms.
 type candidacy struct {
@@ -44,7 +44,7 @@ func (t *Transport) RequestPreVote(
 	request *raft.RequestPreVoteRequest, response *raft.RequestPreVoteResponse,
 ) error {
 	if t.pausesCandidacy() || !t.config.MayCampaign() {
-		return errCandidatePauses
+		return errCandidacyPaused
 	}
 	return t.NetworkTransport.RequestPreVote(id, address, request, response)
 }

@@ -83,13 +83,13 @@ func changeAccess(ctx context.Context, p *cli.Program, service string, change fu
 		if err := change(next.Access); err != nil {
 			return err
 		}
-		call := apiclient.SetPolicy(*next, cli.PolicyDrain)
+		call := apiclient.SetPolicy(*next, cli.PolicyAckTimeout)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 			if len(s.Healthy) == 0 {
 				p.Hintf("warning: %s has no instances", service)
 			}
 			if r.Body.Access.Enforced() {
-				warnIfNotFollowed(ctx, p, service)
+				warnIfNotEnforced(ctx, p, service)
 			}
 			return showRules(service, r.Body.Access) + cli.ShowDrain(r.Body.DrainResult)
 		})

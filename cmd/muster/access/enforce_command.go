@@ -83,7 +83,7 @@ func checkEnforceable(
 	if err != nil {
 		return err
 	}
-	problems := unknownCallers(&access)
+	problems := callerListGaps(&access)
 	var refused []string
 	for _, c := range access.Callers {
 		if !c.Refused && !rules.Allows(c.Name) {
@@ -104,9 +104,9 @@ func checkEnforceable(
 	return nil
 }
 
-// warnIfNotFollowed names the instances of a service that may accept callers which its enforced
+// warnIfNotEnforced names the instances of a service that may accept callers which its enforced
 // rules refuse.
-func warnIfNotFollowed(ctx context.Context, p *cli.Program, service string) {
+func warnIfNotEnforced(ctx context.Context, p *cli.Program, service string) {
 	access, err := cli.Fetch(ctx, &p.Connection, apiclient.GetAccess(service, apiclient.Query{}))
 	if err != nil {
 		p.Hintf("warning: failed to verify that all instances enforce the rules: %s", cli.ErrorMessage(err))
@@ -117,7 +117,7 @@ func warnIfNotFollowed(ctx context.Context, p *cli.Program, service string) {
 }
 
 func instanceProblems(a *api.ServiceAccess) []string {
-	problems := unknownCallers(a)
+	problems := callerListGaps(a)
 	if len(a.Expired) > 0 {
 		const problem = "these instances lost contact with the registry " +
 			"and, if still running, are using their old rules: "
@@ -130,8 +130,8 @@ func instanceProblems(a *api.ServiceAccess) []string {
 	return problems
 }
 
-// unknownCallers says why the list of callers may be incomplete.
-func unknownCallers(a *api.ServiceAccess) (problems []string) {
+// callerListGaps says why the list of callers may be incomplete.
+func callerListGaps(a *api.ServiceAccess) (problems []string) {
 	if len(a.WithoutIdentity) > 0 {
 		const problem = "these instances have no identity and accept any caller: "
 		problems = append(problems, problem+firstFew(a.WithoutIdentity))

@@ -71,11 +71,11 @@ func (c *ConnectionFlags) Client() (*apiclient.Client, error) {
 	credentials.TokenSetting = tokenSetting
 	credentials.CASetting = caSetting
 	client, err := apiclient.NewWith(apiclient.Options{
-		Addresses:   c.Addr,
-		Credentials: credentials,
-		Scatter:     c.longRunning,
-		ShortLived:  !c.longRunning,
-		Logger:      c.log,
+		Addresses:    c.Addr,
+		Credentials:  credentials,
+		ShuffleNodes: c.longRunning,
+		ShortLived:   !c.longRunning,
+		Logger:       c.log,
 	})
 	if err != nil {
 		return nil, c.explain(err)

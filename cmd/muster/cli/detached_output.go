@@ -44,9 +44,9 @@ func ReportLostLines(w io.Writer, lines int) {
 	fmt.Fprintf(w, "muster: failed to write %s of output\n", CountOf(lines, "line"))
 }
 
-// UntilClosed returns a context that also ends when the other end of a pipe is closed. Without it,
+// WithPipeClosed returns a context that also ends when the other end of a pipe is closed. Without it,
 // 'muster watch payments | head -1' would run until the next change.
-func UntilClosed(ctx context.Context, pipe io.Writer) (closed context.Context, stop func()) {
+func WithPipeClosed(ctx context.Context, pipe io.Writer) (closed context.Context, stop func()) {
 	closed, cancel := context.WithCancel(ctx)
 	file, ok := pipe.(*os.File)
 	if !ok {

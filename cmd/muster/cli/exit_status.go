@@ -91,7 +91,7 @@ func ErrorMessage(err error) string {
 	}
 	if problem, ok := errors.AsType[*api.Problem](err); ok {
 		if problem.Code != "" && problem.Detail != "" {
-			return problem.Detail + permissionHint(problem.Needs)
+			return problem.Detail + permissionHint(problem.MissingPermission)
 		}
 	}
 	if denied, ok := errors.AsType[*api.PermissionError](err); ok {
@@ -99,7 +99,7 @@ func ErrorMessage(err error) string {
 	}
 	_, wrongTLS := errors.AsType[*apiclient.TLSError](err)
 	if _, ok := errors.AsType[*apiclient.UnreachableError](err); ok && !wrongTLS {
-		return err.Error() + "; " + unreachableAdvice(packagedSettings, listeningAddresses())
+		return err.Error() + "; " + unreachableAdvice(packagedConfigPath, listeningAddresses())
 	}
 	return strings.TrimSpace(err.Error())
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// PolicyDrain is how long a change of a policy waits for the confirmations of the callers.
-const PolicyDrain = 5 * time.Second
+// PolicyAckTimeout is how long a change of a policy waits for the confirmations of the callers.
+const PolicyAckTimeout = 5 * time.Second
 
 // Service is what the commands that change a policy need to know about a service.
 type Service struct {
@@ -49,7 +49,7 @@ func readService(ctx context.Context, client *apiclient.Client, name string) (Se
 
 // WithService reads a service and calls use. If use fails because somebody else has changed the
 // policy in between, WithService reads the service again and repeats the call. It extends the
-// timeout of requests by [PolicyDrain].
+// timeout of requests by [PolicyAckTimeout].
 func (p *Program) WithService(ctx context.Context, name string, use func(Service) error) error {
 	client, err := p.Connection.Client()
 	if err != nil {
@@ -57,7 +57,7 @@ func (p *Program) WithService(ctx context.Context, name string, use func(Service
 	}
 	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
 	defer cancel()
-	p.Connection.Timeout += PolicyDrain
+	p.Connection.Timeout += PolicyAckTimeout
 	for {
 		service, err := readService(ctx, client, name)
 		if err == nil {
@@ -88,11 +88,11 @@ func (p *Program) HintIneffectiveShares(s Service, split registry.Split) {
 			unlisted += healthy
 		}
 	}
-	restHasNoInstance := unlisted == 0 && split.Rest() > 0
+	unlistedHaveNoInstance := unlisted == 0 && split.UnlistedShare() > 0
 	if withShare == 0 && withoutShare > 0 {
 		p.Hintf("warning: versions with a 0%% share still receive traffic because no other version is healthy")
-	} else if withShare > 0 && restHasNoInstance {
+	} else if withShare > 0 && unlistedHaveNoInstance {
 		p.Hintf("warning: no healthy instances are available for the remaining %g%%, "+
-			"so all traffic goes to the versions with a nonzero share", split.Rest())
+			"so all traffic goes to the versions with a nonzero share", split.UnlistedShare())
 	}
 }

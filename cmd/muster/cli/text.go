@@ -59,8 +59,8 @@ func JoinOr(words []string) string {
 	return strings.Join(words[:last], ", ") + " or " + words[last]
 }
 
-// Figure rounds a positive number to an integer, or below 10 to two significant digits.
-func Figure(x float64) string {
+// FormatNumber rounds a positive number to an integer, or below 10 to two significant digits.
+func FormatNumber(x float64) string {
 	if x >= 10 {
 		return strconv.FormatFloat(x, 'f', 0, 64)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/internal/sockets"
 )
 
-// packagedSettings is the configuration file of the node in the deb and rpm packages.
-const packagedSettings = "/etc/muster/muster.yaml"
+// packagedConfigPath is the configuration file of the node in the deb and rpm packages.
+const packagedConfigPath = "/etc/muster/muster.yaml"
 
 // unreachableAdvice says what to do if no node was reached. If this machine has a node, the advice
 // is to connect to it, instead of starting another cluster. The node is found by its configuration

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// askTimeout limits a request about the state of a node.
-const askTimeout = time.Second
+// nodeQueryTimeout limits a request about the state of a node.
+const nodeQueryTimeout = time.Second
 
 // Node is a muster server process. Set the exported fields before [StartCluster].
 // The addresses are host:port.
@@ -57,7 +57,7 @@ func (n *Node) kill() {
 
 // Ready reports whether the node knows a leader, has caught up and has become a voter.
 func (n *Node) Ready(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL()+api.PathReadyz, http.NoBody)
 	if err != nil {
@@ -72,7 +72,7 @@ func (n *Node) Ready(ctx context.Context) bool {
 }
 
 func (n *Node) isLeader(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, nodeQueryTimeout)
 	defer cancel()
 	self, err := apiclient.Do(ctx, n.client, apiclient.GetSelf(""))
 	return err == nil && self.Body.State == api.StateLeader

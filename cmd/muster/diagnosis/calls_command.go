@@ -68,7 +68,7 @@ func watchCalls(ctx context.Context, p *cli.Program, call apiclient.Call[api.Cal
 	if err != nil {
 		return err
 	}
-	ctx, stop := cli.UntilClosed(ctx, p.Stdout)
+	ctx, stop := cli.WithPipeClosed(ctx, p.Stdout)
 	defer stop()
 	for first := true; first || concurrent.Sleep(ctx, callsInterval); first = false {
 		limited, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
@@ -111,7 +111,7 @@ func showCalls(p *cli.Program, list api.CallList, service string) string {
 	if service != "" && len(list.Services) > 0 {
 		s := list.Services[0]
 		summary = fmt.Sprintf("%s in the last %s: %s calls/s, %s failed. %s of tries were retries.\n",
-			service, registry.Duration(window), cli.Figure(s.Rate), api.Percent(s.Failed), api.Percent(s.Retries))
+			service, registry.Duration(window), cli.FormatNumber(s.Rate), api.Percent(s.Failed), api.Percent(s.Retries))
 		versions = showVersions(s)
 	}
 	sections := []string{summary, showPairs(list.Calls), versions, showFailures(list.Services)}
@@ -129,7 +129,8 @@ func showPairs(calls []api.CallSummary) string {
 	var rows [][]string
 	for _, c := range sorted {
 		rows = append(rows, []string{
-			c.From, c.To, cli.Figure(c.Rate), api.Percent(c.Failed), api.Percent(c.Retries), cli.ShowLatency(c.P99),
+			c.From, c.To, cli.FormatNumber(c.Rate), api.Percent(c.Failed), api.Percent(c.Retries),
+			cli.ShowLatency(c.P99),
 		})
 	}
 	header := []string{"CALLER", "SERVICE", "CALLS/S", "FAILED", "RETRIES", "P99"}

@@ -90,7 +90,7 @@ func runWhy(ctx context.Context, p *cli.Program, query apiclient.TransitionQuery
 	if begin := list.CompleteSince; begin != nil {
 		p.Hintf("the history is incomplete before %s because it reached a retention limit", cli.LocalTime(*begin))
 	}
-	if list.More {
+	if list.Truncated {
 		p.Hintf("some older events were omitted; use --until or a higher --limit to see them")
 	}
 

@@ -31,7 +31,7 @@ func runFollow(ctx context.Context, p *cli.Program, query apiclient.TransitionQu
 	if err != nil {
 		return err
 	}
-	ctx, stop := cli.UntilClosed(ctx, p.Stdout)
+	ctx, stop := cli.WithPipeClosed(ctx, p.Stdout)
 	defer stop()
 
 	f := &follower{
@@ -99,7 +99,7 @@ func (f *follower) run(ctx context.Context) error {
 		switch {
 		case ctx.Err() != nil:
 			return nil //nolint:nilerr // An interrupt or a closed output is the normal way to end the command.
-		case f.cluster == "" && isMistake(err):
+		case f.cluster == "" && isUserError(err):
 			return err
 		}
 		for _, e := range slices.Concat(f.outageEvents(began, err), events) {
@@ -113,8 +113,8 @@ func (f *follower) run(ctx context.Context) error {
 	}
 }
 
-// isMistake reports whether a read has failed because of the flags or the credentials.
-func isMistake(err error) bool {
+// isUserError reports whether a read has failed because of the flags or the credentials.
+func isUserError(err error) bool {
 	return apiclient.IsCredentialError(err) || errors.Is(err, registry.ErrInvalid)
 }
 
@@ -137,7 +137,7 @@ func (f *follower) readNew(ctx context.Context) (events []api.HistoryEvent, err 
 
 	maps.DeleteFunc(f.crashLoops, func(_ crashingProcess, l crashLoop) bool { return began.Sub(l.seen) > crashLoopGap })
 	for _, e := range slices.Backward(list.Events) {
-		if f.isNews(e) {
+		if f.shouldReport(e) {
 			events = append(events, e)
 		}
 	}
@@ -195,7 +195,7 @@ func (f *follower) clusterEvent(since time.Time, message string) []api.HistoryEv
 	}}
 }
 
-func (f *follower) isNews(e api.HistoryEvent) bool {
+func (f *follower) shouldReport(e api.HistoryEvent) bool {
 	switch e.Kind {
 	case api.KindIncident, api.KindFailover, api.KindRollback:
 		return true

@@ -99,7 +99,7 @@ func showServices(services []api.ServiceSummary, calls []api.ServiceCalls) strin
 	for _, s := range services {
 		row := []string{s.Name, strconv.Itoa(s.Instances), strconv.Itoa(s.Healthy)}
 		if c, called := byService[registry.FoldName(s.Name)]; called {
-			row = append(row, cli.Figure(c.Rate), api.Percent(c.Failed))
+			row = append(row, cli.FormatNumber(c.Rate), api.Percent(c.Failed))
 		} else if len(calls) > 0 {
 			row = append(row, "", "")
 		}
@@ -136,7 +136,7 @@ func showRollout(r *api.RolloutSummary) string {
 	case r.State == registry.RolloutSkipped:
 		return r.Version + " accepted (skipped)"
 	default:
-		return r.Version + " " + r.State.Words()
+		return r.Version + " " + r.State.Label()
 	}
 }
 

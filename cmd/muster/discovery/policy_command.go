@@ -119,7 +119,7 @@ func replacePolicy(ctx context.Context, p *cli.Program, service, file string) er
 		if err := checkEnforcement(ctx, p, service, s.Policy.Access, body); err != nil {
 			return err
 		}
-		call := apiclient.ReplacePolicy(s.Policy, body, cli.PolicyDrain)
+		call := apiclient.ReplacePolicy(s.Policy, body, cli.PolicyAckTimeout)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 			hintReplacedSplit(p, s, r.Body.Split)
 			p.HintIneffectiveShares(s, r.Body.Split)
@@ -153,7 +153,7 @@ func mayBeOperator(ctx context.Context, p *cli.Program) bool {
 
 func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
 	return p.WithService(ctx, service, func(s cli.Service) error {
-		call := apiclient.DeletePolicy(s.Policy, cli.PolicyDrain)
+		call := apiclient.DeletePolicy(s.Policy, cli.PolicyAckTimeout)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.DeregisterResponse]) string {
 			hintReplacedSplit(p, s, nil)
 			if s.Policy.RolloutDuration() > 0 {

@@ -61,7 +61,7 @@ With -o json, the command prints the raw API events, one per line; see docs/refe
 
 // printChanges prints the events of a watch until ctx ends.
 func printChanges(ctx context.Context, p *cli.Program, client *apiclient.Client, request apiclient.WatchRequest) error {
-	ctx, stop := cli.UntilClosed(ctx, p.Stdout)
+	ctx, stop := cli.WithPipeClosed(ctx, p.Stdout)
 	defer stop()
 	watching, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)

@@ -110,7 +110,7 @@ func (t *watchTable) update(i *registry.Instance) {
 		t.services[i.Service] = instancesByID{}
 	}
 	t.services[i.Service][i.ID] = i
-	row := []string{change, i.Spelling(), i.ID, cli.AddressOf(i), cli.StatusOf(i), strings.Join(i.Tags, ",")}
+	row := []string{change, i.DisplayService(), i.ID, cli.AddressOf(i), cli.StatusOf(i), strings.Join(i.Tags, ",")}
 	t.rows = append(t.rows, row)
 }
 
@@ -126,7 +126,7 @@ func (t *watchTable) remove(service, id string) {
 		if len(t.services[service]) == 0 {
 			delete(t.services, service)
 		}
-		t.rows = append(t.rows, []string{"removed", i.Spelling(), id, "", "", ""})
+		t.rows = append(t.rows, []string{"removed", i.DisplayService(), id, "", "", ""})
 	}
 }
 

@@ -17,8 +17,8 @@ const (
 	// maxNamedServices limits how many services one check names.
 	maxNamedServices = 10
 
-	// forgottenAfter is how long a split must be unchanged to count as a forgotten release.
-	forgottenAfter = 24 * time.Hour
+	// staleSplitAge is how long a split must be unchanged to count as a forgotten release.
+	staleSplitAge = 24 * time.Hour
 
 	// allCalls is the share of all calls, in percent.
 	// It is the rest of a split in which no listed version has a share.
@@ -108,8 +108,8 @@ func (s *survey) checkSplits() (f findings) {
 	}
 	for _, p := range s.policies.Policies {
 		age := time.Since(p.SplitSince.Time())
-		hasShares := p.Split.Rest() < allCalls
-		if hasShares && age > forgottenAfter {
+		hasShares := p.Split.UnlistedShare() < allCalls
+		if hasShares && age > staleSplitAge {
 			message := fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours())
 			f.add(Warning, "", message,
 				fmt.Sprintf("Finish the release, then remove the split with 'muster split %s --clear'.", p.Service))

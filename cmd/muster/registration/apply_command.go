@@ -176,7 +176,12 @@ func printDifference(p *cli.Program, result files.Result, o files.Options) error
 		output.Changes = append(output.Changes, row)
 	}
 	for _, c := range result.Instances {
-		row := changeRow{Action: string(c.Action), Service: c.Instance.Spelling(), ID: c.Instance.ID, Detail: c.Detail}
+		row := changeRow{
+			Action:  string(c.Action),
+			Service: c.Instance.DisplayService(),
+			ID:      c.Instance.ID,
+			Detail:  c.Detail,
+		}
 		if c.Instance.Address != "" {
 			row.Address = cli.AddressOf(&c.Instance)
 		}

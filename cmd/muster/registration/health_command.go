@@ -46,5 +46,5 @@ func showStatus(response apiclient.Response[registry.Instance]) string {
 	if host := i.Maintenance.Host; host != "" {
 		status += " via host " + host
 	}
-	return fmt.Sprintf("%s %s is now %s (index %d)\n", i.Spelling(), i.ID, status, response.Index)
+	return fmt.Sprintf("%s %s is now %s (index %d)\n", i.DisplayService(), i.ID, status, response.Index)
 }

@@ -32,7 +32,7 @@ func registerOnce(ctx context.Context, p *cli.Program, instance registry.Instanc
 	}
 
 	return cli.Send(ctx, p, apiclient.Register(instance), func(response apiclient.Response[registry.Instance]) string {
-		hintKeptInstance(p, &old, &response.Body)
+		warnIfManaged(p, &old, &response.Body)
 		return showRegistration(response)
 	})
 }
@@ -48,9 +48,9 @@ func replacedInstance(ctx context.Context, p *cli.Program, instance registry.Ins
 	return old, err
 }
 
-// hintKeptInstance warns if a registration has changed an instance that something else keeps up to
+// warnIfManaged warns if a registration has changed an instance that something else keeps up to
 // date.
-func hintKeptInstance(p *cli.Program, old, now *registry.Instance) {
+func warnIfManaged(p *cli.Program, old, now *registry.Instance) {
 	if old.Incarnation == now.Incarnation {
 		return
 	}
@@ -109,7 +109,7 @@ func showRegistration(response apiclient.Response[registry.Instance]) string {
 		action = "registered"
 	}
 	return fmt.Sprintf("%s %s %s at %s: %s (index %d)\n",
-		action, i.Spelling(), i.ID, cli.AddressOf(&i), cli.StatusOf(&i), response.Index)
+		action, i.DisplayService(), i.ID, cli.AddressOf(&i), cli.StatusOf(&i), response.Index)
 }
 
 // Deregister returns the command 'muster deregister'.

@@ -100,7 +100,7 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 	for status := range r.Changes(ctx) {
 		if status.Reregistered > reregistered {
 			fmt.Fprintf(r.stderr, "muster: registered %s %s again (index %d): %s\n",
-				i.Spelling(), i.ID, status.Index, status.Reason)
+				i.DisplayService(), i.ID, status.Index, status.Reason)
 		}
 		switch {
 		case status.State == client.Superseded && !outlast:
@@ -110,9 +110,10 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 				"the application will keep running unregistered until that process exits\n", status.Err)
 		case status.Err != nil && !failing:
 			fmt.Fprintf(r.stderr, "muster: failed to keep %s %s registered, retrying: %s\n",
-				i.Spelling(), i.ID, cli.ErrorMessage(status.Err))
+				i.DisplayService(), i.ID, cli.ErrorMessage(status.Err))
 		case status.Err == nil && failing:
-			fmt.Fprintf(r.stderr, "muster: %s %s is registered again and heartbeats have resumed\n", i.Spelling(), i.ID)
+			fmt.Fprintf(r.stderr, "muster: %s %s is registered again and heartbeats have resumed\n",
+				i.DisplayService(), i.ID)
 		}
 		failing = status.Err != nil
 		reregistered = status.Reregistered
@@ -134,8 +135,8 @@ func (r keptRegistration) finish(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return nil //nolint:nilerr // The user has stopped the command, and there is nothing to deregister.
 		}
-		return fmt.Errorf("%s %s: %w", i.Spelling(), i.ID, status.Err)
+		return fmt.Errorf("%s %s: %w", i.DisplayService(), i.ID, status.Err)
 	}
-	fmt.Fprintf(r.stderr, "muster: deregistered %s %s\n", i.Spelling(), i.ID)
+	fmt.Fprintf(r.stderr, "muster: deregistered %s %s\n", i.DisplayService(), i.ID)
 	return nil
 }

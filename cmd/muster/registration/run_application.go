@@ -29,8 +29,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// runProxyStop is how long the proxy may take to pass on what the process has sent before it exited.
-const runProxyStop = 2 * time.Second
+// proxyShutdownTimeout is how long the proxy may take to pass on what the process has sent before
+// it exited.
+const proxyShutdownTimeout = 2 * time.Second
 
 // notifySocket is the variable in which systemd says where it waits for the end of the start.
 const notifySocket = "NOTIFY_SOCKET"
@@ -70,13 +71,13 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	tracers, stopTracing := r.startTracing(ctx, log)
 	defer stopTracing()
 	sdkConfig := client.Config{
-		Caller:         r.service,
-		CacheFile:      r.proxy.CacheFile,
-		TracerProvider: tracers,
-		Logger:         log,
-		Identity:       r.identity.Name,
-		IdentityDir:    r.identity.Dir,
-		RefusePlain:    r.forward != "" && !r.allowPlain,
+		Caller:          r.service,
+		CacheFile:       r.proxy.CacheFile,
+		TracerProvider:  tracers,
+		Logger:          log,
+		Identity:        r.identity.Name,
+		IdentityDir:     r.identity.Dir,
+		RejectPlaintext: r.forward != "" && !r.allowPlain,
 	}
 	if r.withProxy || r.withIdentity {
 		sidecar.UseCacheDirectory(p, &sdkConfig)
@@ -107,7 +108,7 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 		if err != nil {
 			return err
 		}
-		defer stop(runProxyStop)
+		defer stop(proxyShutdownTimeout)
 	}
 
 	if !r.registers() {
@@ -234,7 +235,8 @@ func (r *runFlags) runRegistered(
 }
 
 func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, proxyAddresses string) {
-	fmt.Fprintf(p.Stderr, "muster: registered %s %s at %s%s\n", i.Spelling(), i.ID, cli.AddressOf(&i), proxyAddresses)
+	fmt.Fprintf(p.Stderr, "muster: registered %s %s at %s%s\n",
+		i.DisplayService(), i.ID, cli.AddressOf(&i), proxyAddresses)
 	if i.Maintenance.Enabled {
 		fmt.Fprintf(p.Stderr, "muster: warning: the instance is not receiving traffic because it is %s\n", i.Problem())
 	}

@@ -23,8 +23,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// forwarderStop is how long callers may take to receive what a child has sent before it exited.
-const forwarderStop = time.Minute
+// forwarderShutdownTimeout is how long callers may take to receive what a child has sent before it
+// exited.
+const forwarderShutdownTimeout = time.Minute
 
 // parseForward returns the address of --forward. localhost stands for the loopback address with the IP
 // version of the instance.
@@ -160,7 +161,7 @@ func (r *runFlags) checkExposure(i *registry.Instance) error {
 }
 
 func (r *runFlags) stopForwarder(ctx context.Context) {
-	limit := forwarderStop
+	limit := forwarderShutdownTimeout
 	if len(r.command) == 0 {
 		limit = r.drain // The application goes on, so a connection pool would never become idle.
 	}

@@ -104,7 +104,7 @@ func (f *clusterFlags) newSource(site string, local *apiclient.Client, log *slog
 	f.credentials.TokenSetting = "--from-token-file"
 	f.credentials.CASetting = "--from-ca-file"
 	var err error
-	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, Scatter: true, Logger: log}
+	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, ShuffleNodes: true, Logger: log}
 	if source.Remote, err = apiclient.NewWith(options); err != nil {
 		return nil, cli.Usagef("remote cluster: %w; "+
 			"a secure cluster requires both --from-token-file and --from-ca-file", err)

@@ -36,7 +36,7 @@ func newDisplay(p *cli.Program) func(api.Rollout) {
 func updateInPlace(terminal *os.File) func(api.Rollout) {
 	var shown string
 	return func(r api.Rollout) {
-		text := showFigures(r) + showWarning(r)
+		text := showStats(r) + showWarning(r)
 		if r.Progress != nil {
 			text = paragraph(showStep(r)) + showClock(r.Progress) + text
 		}
@@ -72,7 +72,7 @@ func LogChanges(printLines func(string)) func(api.Rollout) {
 	return func(r api.Rollout) {
 		switch {
 		case r.Progress == nil:
-			printLines(showFigures(r))
+			printLines(showStats(r))
 		case r.ID != logged.ID || r.Share != logged.Share || r.Progress.Step != logged.Progress.Step:
 			printLines(paragraph(showStep(r)))
 		}
@@ -107,15 +107,15 @@ func showClock(p *api.RolloutProgress) string {
 	return fmt.Sprintf("[%s%s] %s\n", strings.Repeat("#", filled), strings.Repeat(".", width-filled), p.Elapsed)
 }
 
-// showFigures returns a table of both sides, or "" if a rollout has ended without figures.
-func showFigures(r api.Rollout) string {
+// showStats returns a table of both sides, or "" if a rollout has ended without figures.
+func showStats(r api.Rollout) string {
 	canary, baseline := r.Reason.Canary, r.Reason.Baseline
 	if r.Progress != nil {
 		canary, baseline = r.Progress.Canary, r.Progress.Baseline
 	} else if canary.Calls+baseline.Calls+canary.Crashes == 0 {
 		return ""
 	}
-	row := func(name string, f registry.RolloutFigures) []string {
+	row := func(name string, f registry.RolloutStats) []string {
 		count := func(n uint64) string { return strconv.FormatUint(n, 10) }
 		return []string{
 			name, count(f.Calls), count(f.Failed), count(f.Stalled), count(f.ClientErrors),
@@ -135,7 +135,7 @@ func showWarning(r api.Rollout) string {
 
 // Verdict describes a rollout that has ended. It gives the reason a line of its own.
 func Verdict(r api.Rollout) string {
-	verdict := r.State.Words()
+	verdict := r.State.Label()
 	if r.State == registry.RolloutSkipped {
 		verdict = "accepted without a comparison (skipped)"
 	}

@@ -125,8 +125,8 @@ func rolloutAction(p *cli.Program, action api.RolloutAction, short, long string)
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			service, version := args[0], args[1]
-			p.Connection.Timeout += cli.PolicyDrain
-			call := apiclient.ChangeRollout(service, version, action, cli.PolicyDrain)
+			p.Connection.Timeout += cli.PolicyAckTimeout
+			call := apiclient.ChangeRollout(service, version, action, cli.PolicyAckTimeout)
 			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.RolloutResponse]) string {
 				drained := cli.ShowDrain(response.Body.DrainResult)
 				switch r := response.Body.Rollout; {

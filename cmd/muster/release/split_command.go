@@ -101,7 +101,7 @@ func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares regist
 		return fmt.Errorf("%w; the resulting split would be %s; add --clear to remove the existing shares",
 			err, escape.Line(next.Split.String()))
 	}
-	call := apiclient.SetPolicy(next, cli.PolicyDrain)
+	call := apiclient.SetPolicy(next, cli.PolicyAckTimeout)
 	err := cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 		for _, version := range slices.Sorted(maps.Keys(shares)) {
 			if _, registered := s.Healthy[version]; !registered && shares[version] == 0 {

@@ -43,13 +43,13 @@ func (f *ProxyFlags) openMappings(ctx context.Context, mappings []port) (map[*ne
 	return targets, nil
 }
 
-var notInVariables = regexp.MustCompile(`[^A-Z0-9]`)
+var invalidEnvNameChars = regexp.MustCompile(`[^A-Z0-9]`)
 
 // portVariable returns POSTGRES_PORT for postgres, and PRIMARY_POSTGRES_PORT for
 // primary.postgres.service.muster.
 func portVariable(target string) string {
 	name := strings.ToUpper(strings.TrimSuffix(target, ".service.muster"))
-	return notInVariables.ReplaceAllString(name, "_") + "_PORT"
+	return invalidEnvNameChars.ReplaceAllString(name, "_") + "_PORT"
 }
 
 // mappingFlag is a flag whose values have the form [HOST:]PORT=SERVICE.

@@ -17,9 +17,9 @@ export const servicePath = name => 'services/' + encodeURIComponent(name);
 
 /** An error response, with the fields of its problem document. Other errors mean that the node did not respond. */
 export class Problem extends Error {
-  constructor(status, {detail, code, needs}) {
+  constructor(status, {detail, code, missing_permission: missingPermission}) {
     super(detail ?? `HTTP status ${status}`);
-    Object.assign(this, {status, code, needs, denied: status === 401 || status === 403});
+    Object.assign(this, {status, code, missingPermission, denied: status === 401 || status === 403});
     this.noResponse = !code && status >= 500; // from a proxy
   }
 }

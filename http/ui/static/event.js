@@ -38,10 +38,10 @@ export function eventItem(event, opened, withLink) {
         time(event.time, timeOfDay),
         h('svg', {width: 12, height: 20, viewBox: '-6 -10 12 20', 'aria-hidden': 'true'}, symbolOf(kind)),
         h('p', {}, words)),
-      opened.has(key) && particulars(event)));
+      opened.has(key) && eventDetails(event)));
 }
 
-function particulars(event) {
+function eventDetails(event) {
   const {transitions} = event;
   const instances = transitions.filter(t => t.instance).map(t => instanceLine(t, event));
   const blamed = transitions.flatMap(t => t.incident?.instances ?? []);
@@ -52,20 +52,20 @@ function particulars(event) {
     [transitions.every(isFailedStart) ? 'Processes' : 'Instances', lines([...instances, ...blamed].sort(compareNames))],
     ['Recorded', recorded.length > 0 && recorded],
     ['Seen by', distinct(transitions.flatMap(t => t.instance?.seen_by ?? [])).sort(compareNames).join(', ')],
-    ['Not shown', event.more_transitions && count(event.more_transitions, 'more change')],
+    ['Not shown', event.omitted_transitions && count(event.omitted_transitions, 'more change')],
   ]);
 }
 
-const isFailedStart = ({instance}) => instance?.rule === 'start_failed';
+const isFailedStart = ({instance}) => instance?.cause === 'start_failed';
 
 // Returns the transitions whose messages say more than that of their event. If all are alike, the event has summed them up, but
 // without the TTL that has run out, or the output of a check that has passed.
 function worthShowing(transitions) {
   const step = ({instance, rollout, incident}) =>
-    [instance?.rule, instance?.to, instance?.output, instance?.exit?.count, rollout?.stage, incident?.begin].join();
+    [instance?.cause, instance?.to, instance?.output, instance?.exit?.count, rollout?.stage, incident?.begin].join();
   if (distinct(transitions.map(step)).length > 1) return transitions;
   const [{instance}] = transitions;
-  const hasDetails = instance?.rule === 'lease_expired' || (instance?.to === 'healthy' && instance.output);
+  const hasDetails = instance?.cause === 'lease_expired' || (instance?.to === 'healthy' && instance.output);
   return hasDetails ? transitions.slice(0, 1) : [];
 }
 

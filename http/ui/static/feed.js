@@ -5,7 +5,7 @@ import {button} from './components.js';
 import {$, h, redrawAndFocus} from './dom.js';
 import {eventItem} from './event.js';
 import {count, dayOf, sentence} from './format.js';
-import {PERIODS, doubtAbout, pollEvents} from './history.js';
+import {PERIODS, historyWarning, pollEvents} from './history.js';
 import {timeline} from './timeline.js';
 
 // The latest events of each kind have their own places in the list, so a busy morning can't hide last night's incident.
@@ -19,7 +19,7 @@ let period = PERIODS.day; // All views share it, so that the link in a sentence 
 export function sinceYesterday() {
   const history = pollEvents(PERIODS.day);
   const summary = history.data?.summary;
-  const doubt = doubtAbout(history);
+  const doubt = historyWarning(history);
   const wasCalm = history.data && !summary && !doubt;
   function onclick(click) {
     click.preventDefault(); // The fragment of the URL names the view.
@@ -39,7 +39,7 @@ export function feed(view, service) {
   view.unfoldedEvents ??= new Set();
   const history = pollEvents(period, service);
   const {data} = history;
-  const doubt = doubtAbout(history);
+  const doubt = historyWarning(history);
   function show(event) {
     view.openEvents.add(event.key);
     unfold(view, [event]);
@@ -48,7 +48,7 @@ export function feed(view, service) {
     h('div', {class: 'rail-head'}, h('h2', {id: 'feed-title', tabindex: -1}, 'History'), periodChooser(view)),
     data && timeline(data, period, show),
     doubt && h('p', {class: 'history-note'}, doubt),
-    data?.more && h('p', {class: 'history-note'}, 'There are too many events to show. The oldest are omitted.'),
+    data?.truncated && h('p', {class: 'history-note'}, 'There are too many events to show. The oldest are omitted.'),
     data?.events.length === 0 && !doubt && h('p', {class: 'rest count'}, `No events in ${period.words}.`),
     h('ol', {class: 'feed'}, data && items(view, data.events, service)));
 }

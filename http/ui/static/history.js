@@ -66,15 +66,15 @@ const parseEvent = event => ({...event, key: keyOf(event).join(' '), time: Date.
 function keyOf({time, transitions: [first]}) {
   const {kind, service, index, by, instance, rollout, incident, cluster} = first;
   if (instance?.exit) {
-    const {version, rule, exit} = instance;
-    return [time, service, version, rule, exit.status, exit.signal, by?.token ?? by?.operator];
+    const {version, cause, exit} = instance;
+    return [time, service, version, cause, exit.status, exit.signal, by?.token ?? by?.operator];
   }
   // One log entry can have several records.
-  return [index, kind, service, instance?.id, instance?.rule, instance?.to, rollout?.stage, incident?.begin, cluster?.node];
+  return [index, kind, service, instance?.id, instance?.cause, instance?.to, rollout?.stage, incident?.begin, cluster?.node];
 }
 
 /** Says why the result of pollEvents may lack something that happened. It is empty if there is no such doubt. */
-export function doubtAbout({data, error}) {
+export function historyWarning({data, error}) {
   if (error?.denied) return 'Viewing the history requires a token created with --read.';
   if (error) return data ? 'The history could not be updated.' : 'The history could not be loaded.';
   if (data?.completeSince) return `The history is incomplete before ${dayAndClock(data.completeSince)}.`;

@@ -62,7 +62,7 @@ export function serviceMap(calls, layout) {
   const arrows = drawn
     .sort((a, b) => isActive(a) - isActive(b) || isFailing(a) - isFailing(b)) // The last one is on top.
     .map(call => arrow(call, pointsOf(call, layout, columns), thickness(call), isActive(call)));
-  beginAtTrouble(boxes.map(([name]) => name), drawn);
+  scrollToFailure(boxes.map(([name]) => name), drawn);
 
   return [
     width > $('#main').clientWidth && h('p', {class: 'count'}, 'Scroll to see the whole map.'),
@@ -79,7 +79,7 @@ export function serviceMap(calls, layout) {
 let scrolledAtWidth; // of the window
 
 // Scrolls a map that does not fit to the service that fails. Afterwards the position is the user's, until the phone is turned.
-function beginAtTrouble(names, calls) {
+function scrollToFailure(names, calls) {
   if ($('.map') && scrolledAtWidth === innerWidth) return;
   scrolledAtWidth = innerWidth;
   // Failures spread to the callers on the left, so the last service is the likeliest cause.

@@ -112,7 +112,7 @@ const matches = (summary, words) => words.every(word =>
 
 // The last transitions of services that lost all instances to expired leases. The registry no longer lists them.
 const expiredServices = () => [...latestTransitions().values()]
-  .filter(t => t.rule === 'lease_reaped' && now() - t.time < HOUR && !state.services.has(t.service));
+  .filter(t => t.cause === 'lease_reaped' && now() - t.time < HOUR && !state.services.has(t.service));
 
 // The names of services that are not registered but should be: their leases have expired, or calls to them fail.
 const missingServices = () => distinct([...expiredServices(), ...calledServices().filter(isFailing)].map(s => s.service))

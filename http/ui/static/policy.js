@@ -32,9 +32,9 @@ export function splitOf(name) {
 
 const isAccepted = rollout => rollout.state === 'promoted' || rollout.state === 'skipped';
 
-export const restOf = split => Math.round(100 * [...split.values()].reduce((rest, share) => rest - share, 100)) / 100;
+export const unlistedShare = split => Math.round(100 * [...split.values()].reduce((rest, share) => rest - share, 100)) / 100;
 
-export const shareText = (split, version) => split.has(version) ? `${split.get(version)}%` : `${restOf(split)}% (unlisted)`;
+export const shareText = (split, version) => split.has(version) ? `${split.get(version)}%` : `${unlistedShare(split)}% (unlisted)`;
 
 export const versionName = version => version || 'no version';
 
@@ -51,7 +51,7 @@ export function policyOf(name) {
   const shares = [...split.keys()].sort(compareNames).map(version => `${versionName(version)}: ${split.get(version)}%`);
   const entries = [
     ['Allowed callers', access && `${access.allow.join(', ') || 'none'} (${access.enforce ? 'enforced' : 'not enforced'})`],
-    ['Split', split.size > 0 && [...shares, `unlisted versions: ${restOf(split)}%`].join(', ')],
+    ['Split', split.size > 0 && [...shares, `unlisted versions: ${unlistedShare(split)}%`].join(', ')],
     ['Automatic rollouts', policy.auto_rollout && `${policy.auto_rollout} each`],
     ['Accepted versions', versions(isAccepted)],
     ['Rejected versions', versions(rollout => rollout.state === 'rolled_back')],

@@ -7,7 +7,7 @@ import {
   DAY, SECOND, compareNames, distinct, exactClock, figure, list, number, parseDuration, percent, sentence,
 } from './format.js';
 import {PERIODS, pollEvents} from './history.js';
-import {restOf, rolloutsOf, splitOf, versionName} from './policy.js';
+import {unlistedShare, rolloutsOf, splitOf, versionName} from './policy.js';
 import {hasNoLeader, may, nodeIsDown, poll} from './state.js';
 
 const VERDICTS = {promoted: 'promoted', skipped: 'accepted without a comparison', rolled_back: 'rolled back'};
@@ -43,7 +43,7 @@ export function rolloutBadge(name) {
 const pathOf = name => 'rollouts/' + encodeURIComponent(name);
 
 // The policy lists the versions that were running when rollouts were enabled, but they have had no rollout.
-const isNews = ({warning, since, reason}) =>
+const isRecentVerdict = ({warning, since, reason}) =>
   warning || (now() - Date.parse(since) < DAY && reason.code !== 'already_running');
 
 /** The section for the page of a service, or null. Its details need a token that may read the service. */
@@ -53,7 +53,7 @@ export function rolloutOf(view, {name, available}) {
   const {data} = poll(`${pathOf(name)}?version=${encodeURIComponent(latest.version)}`, SECOND);
   const rollout = data ?? latest;
   const isRunning = rollout.state === 'running';
-  if (!isRunning && !(data && isNews(data))) return null;
+  if (!isRunning && !(data && isRecentVerdict(data))) return null;
   const {progress, reason, message, warning} = rollout;
   const sides = progress ?? reason;
   return h('section', {key: 'rollout', class: 'rollout ' + rollout.state, 'aria-labelledby': 'rollout-title'},
@@ -108,7 +108,7 @@ function shareBar(split, canary, available) {
   return [
     h('ul', {class: 'shares', 'aria-label': 'Traffic split'},
       h('li', {}, h('b', {}, `${share}%`), ` to ${canary}`),
-      baseline.length > 0 && h('li', {}, h('b', {}, `${restOf(split)}%`), ' to ', list(baseline, 3))),
+      baseline.length > 0 && h('li', {}, h('b', {}, `${unlistedShare(split)}%`), ' to ', list(baseline, 3))),
     h('svg', {class: 'share-bar', width: '100%', height: 16, 'aria-hidden': 'true'},
       h('rect', {width: '100%', height: 16, rx: 3}),
       h('rect', {class: 'new', width: share + '%', height: 16, rx: 3})),

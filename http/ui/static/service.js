@@ -28,7 +28,7 @@ const MORE_ROWS = 100; // for each click
 export function service(view, name) {
   const watchers = may('read', name) && poll(servicePath(name) + '/watchers', 5 * SECOND);
   if (!watchers || watchers.error?.denied) {
-    return noPermission(name, watchers.error?.needs ?? `read on service ${name}`);
+    return noPermission(name, watchers.error?.missingPermission ?? `read on service ${name}`);
   }
   const history = historyOf(name);
   const summary = summaryOf(name);
@@ -209,7 +209,7 @@ function row(view, instance, hour) {
   return h('tr', {key: id, class: condition},
     h('th', {scope: 'row'}, h('div', {class: 'name'}, mark(condition), h('div', {},
       button(id, () => view.opened = !opened && id, {class: 'inline', 'data-step': id, 'aria-expanded': String(opened)}),
-      whereabouts(instance),
+      instanceLocation(instance),
       tagList(instance.tags)))),
     h('td', {class: 'hour'}, hour),
     h('td', {class: 'now'},
@@ -225,7 +225,7 @@ function row(view, instance, hour) {
 }
 
 // An id often is the address, or contains it.
-function whereabouts(instance) {
+function instanceLocation(instance) {
   let address = hostPort(instance);
   if (hasAddress(instance.id, address)) address = '';
   else if (hasAddress(instance.id, instance.address)) address = `port ${instance.port}`;

@@ -204,7 +204,7 @@ class History {
 const parseRecord = ({kind, service, index, time, instance}) => ({...instance, kind, service, index, time: Date.parse(time)});
 
 // Such a record says nothing about the instance with its id. That does not exist, or belongs to another process.
-const wasNeverRegistered = ({rule, from, to}) => rule === 'start_failed' && from === to;
+const wasNeverRegistered = ({cause, from, to}) => cause === 'start_failed' && from === to;
 
 const histories = {all: new History(''), one: null};
 
@@ -272,7 +272,7 @@ function apply({event, data}) {
       break;
     case 'transitions':
       Object.values(histories).forEach(history => history?.add(data.transitions));
-      if (data.more) Object.values(histories).forEach(history => history?.reload());
+      if (data.truncated) Object.values(histories).forEach(history => history?.reload());
       break;
   }
 }

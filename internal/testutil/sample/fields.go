@@ -80,7 +80,8 @@ func (f Field[T]) OnlyForConsul() bool { return f.Within(onlyForConsul...) }
 // SetByNativeAPI reports whether clients of Muster's own API set the field.
 func (f Field[T]) SetByNativeAPI() bool { return !f.SetByRegistry() && !f.OnlyForConsul() }
 
-// InDocument reports whether another value of the field makes another document; see [registry.Instance.SameDocument].
+// InDocument reports whether another value of the field makes another document; see
+// [registry.Instance.SameRegistration].
 func (f Field[T]) InDocument() bool { return !f.SetByRegistry() && !f.Within(outsideDocument...) }
 
 // Within reports whether the field has one of the paths, or is a part of a field that has.
