@@ -193,7 +193,7 @@ paths:
           in: query
           schema: {type: integer, minimum: 0, maximum: 255}
           description: >-
-            The process exited unexpectedly with this status. The history records the exit under the `exited` rule, or under `start_failed`
+            The process exited unexpectedly with this status. The history records the exit with the cause `exited`, or under `start_failed`
             if the instance never became healthy.
         - name: exit_signal
           in: query
@@ -224,7 +224,7 @@ paths:
       tags: [instances]
       summary: Report a process that exited before registering
       description: >-
-        Adds a transition with the `start_failed` rule to the [history](history.md). No instance is changed, even if one has the same ID.
+        Adds a transition with the cause `start_failed` to the [history](history.md). No instance is changed, even if one has the same ID.
         This request is sent by `muster run`. Permission: `write` on the service.
       parameters:
         - $ref: '#/components/parameters/Idempotency-Key'

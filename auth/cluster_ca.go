@@ -197,7 +197,7 @@ func OpenCA(dir, cluster string) (*CA, error) {
 
 // ErrHostsRequired is returned by [CA.Issue] when no hosts are given for a node and they cannot be
 // read from its previous certificate.
-var ErrHostsRequired = errors.New("specify the node's DNS names and addresses again")
+var ErrHostsRequired = errors.New("the node's DNS names and addresses must be specified")
 
 // Issue writes the whole TLS directory of a valid subject, and returns the certificate. The
 // directory gets a new key, and a copy of the CA's certificates. A node also gets copies of the
@@ -265,7 +265,7 @@ func (s Subject) load(dir string) (err error) {
 		_, err = OpenKeyPair(dir)
 	}
 	if err != nil {
-		return fmt.Errorf("no files were written for %s, because they would be unusable with the CA's files: %s",
+		return fmt.Errorf("the TLS files generated for %s failed to load, so nothing was written: %s",
 			s.Name, strings.ReplaceAll(err.Error(), dir+string(filepath.Separator), ""))
 	}
 	return nil

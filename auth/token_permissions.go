@@ -46,7 +46,7 @@ func (p Permission) On(service string) string {
 
 // DescribeWithHint is like [Permission.On], but also explains how to obtain the permission.
 func (p Permission) DescribeWithHint(service string) string {
-	const advice = "create a token that has it with 'muster token create'"
+	const advice = "run 'muster token create' to get a token with this permission"
 	if p == Operator {
 		return p.On(service) + "; use an operator certificate, or " + advice
 	}

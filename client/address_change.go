@@ -21,10 +21,11 @@ const (
 	addressChecks = 3
 )
 
-// AwaitAddressChange blocks until the local address that this machine uses to reach the nodes
-// differs from address, which should be a result of [Client.LocalAddress]. It returns the new
-// address about 10 seconds after the change. Losing the route to the nodes does not count as a
-// change. It returns an error only if ctx is done.
+// AwaitAddressChange blocks until this machine's local address changes, and returns the new
+// address. Pass the current address, as returned by [Client.LocalAddress].
+//
+// A change is detected after about 10 seconds. Losing the route to the nodes does not count as a
+// change. AwaitAddressChange returns an error only if ctx is done.
 func (c *Client) AwaitAddressChange(ctx context.Context, address string) (string, error) {
 	w := addressWatch{nodes: c.knownNodes, routesTo: routesTo, isLocal: ipaddr.IsLocal, find: c.LocalAddress}
 	return w.awaitChange(ctx, address)

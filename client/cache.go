@@ -136,7 +136,7 @@ func (c *cache) use(service string) (*cachedService, error) {
 	s := c.services[service]
 	if s == nil {
 		if len(c.services) >= maxServices && !c.evict() {
-			return nil, fmt.Errorf("%w: cannot watch %q because the limit is %d",
+			return nil, fmt.Errorf("%w: cannot watch %q; the limit is %d services",
 				ErrTooManyServices, service, maxServices)
 		}
 		s = newCachedService(service)
@@ -166,7 +166,7 @@ func (c *cache) stopWaiting(s *cachedService) {
 		if s.state == joining {
 			s.state = overdue
 			s.wakeWatchers()
-			c.markStale(fmt.Errorf("no node returned service %q within %s", s.name, joinTimeout))
+			c.markStale(fmt.Errorf("no node returned the instances of %q within %s", s.name, joinTimeout))
 		}
 	})
 }

@@ -55,14 +55,15 @@ var (
 	// services that one stream can carry.
 	ErrTooManyServices = errors.New("client: too many watched services")
 
-	// ErrTooLarge indicates that the instances of a service exceed the client's size limit, which
-	// is 64 MiB for a watch. The client retries that service every 30 seconds. Other services are
-	// not affected.
+	// ErrTooLarge indicates that the instance list of a service is too large for the client. For a
+	// watch, the limit is 64 MiB. The client retries that service every 30 seconds. Other services
+	// are not affected.
 	ErrTooLarge = apiclient.ErrTooLarge
 
 	// ErrOtherCluster is returned when the only nodes that respond belong to a different cluster.
-	// If this persists for 30 seconds at an address in [Config.Addrs], the client switches to that
-	// cluster. It switches immediately if the new cluster was recovered from the original one.
+	// If an address in [Config.Addrs] keeps responding as part of that cluster for 30 seconds, the
+	// client switches to the new cluster. It switches immediately if the new cluster was recovered
+	// from the original one.
 	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
 
@@ -148,8 +149,8 @@ func New(config Config) (*Client, error) {
 }
 
 // Close stops all watches and heartbeats and waits for them to finish. Watches end with
-// [ErrClosed], and leftover dials and tries are canceled. Close does not deregister instances;
-// their leases simply expire. To deregister an instance, use [Registration.Close].
+// [ErrClosed], and any pending dials and requests are canceled. Close does not deregister
+// instances; their leases simply expire. To deregister an instance, use [Registration.Close].
 //
 // Drains do not wait for a closed client, so stop sending traffic to discovered instances before
 // calling Close. The returned error is always nil.

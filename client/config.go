@@ -26,10 +26,11 @@ const maxNameLength = 128
 // credentials from the same environment variables as the muster command.
 type Config struct {
 	// Addrs lists the addresses of one or more nodes in the cluster, such as http://127.0.0.1:7300.
-	// The scheme defaults to HTTP, or to HTTPS if CAFile or TLSDir is set. The client discovers the
-	// remaining nodes, but uses them for watches only if the configured nodes fail, so list every
-	// node that should share the load, including read replicas. An address may also point to a load
-	// balancer and include a path prefix, as in https://tools.example/muster.
+	// The scheme defaults to HTTP, or to HTTPS if CAFile or TLSDir is set. An address may also
+	// point to a load balancer and include a path prefix, as in https://tools.example/muster.
+	//
+	// List every node that should share the load, including read replicas. The client discovers the
+	// other nodes automatically, but uses them for watches only if the listed nodes fail.
 	//
 	// If Addrs is empty, the client uses the comma-separated list in the MUSTER_ADDR environment
 	// variable, or 127.0.0.1:7300 if that is not set.
@@ -41,16 +42,19 @@ type Config struct {
 
 	// Token is the token secret used to authenticate to a secure cluster. TokenFile is the path of
 	// a file that contains the secret, and is reloaded when it changes. The two are mutually
-	// exclusive. If neither is set and TLSDir is empty, the client uses the MUSTER_TOKEN_FILE
-	// environment variable, falling back to MUSTER_TOKEN. When a token is used, all non-loopback
-	// addresses must use HTTPS.
+	// exclusive. When a token is used, all non-loopback addresses must use HTTPS.
+	//
+	// If Token, TokenFile and TLSDir are all empty, the client uses the MUSTER_TOKEN_FILE
+	// environment variable, falling back to MUSTER_TOKEN.
 	Token, TokenFile string
 
 	// CAFile is the path of a file that contains the cluster's CA certificates. TLSDir is the path
-	// of an operator's TLS directory. An operator certificate grants all permissions, so
-	// applications should use a token instead. The files are reloaded when they change. If CAFile,
-	// TLSDir, TLSConfig and Transport are all unset, the client uses the MUSTER_CA_FILE and
-	// MUSTER_TLS_DIR environment variables.
+	// of a directory that contains an operator's client certificate. The files are reloaded when
+	// they change. Applications should use a token instead of TLSDir, because an operator
+	// certificate grants all permissions.
+	//
+	// If CAFile, TLSDir, TLSConfig and Transport are all unset, the client uses the MUSTER_CA_FILE
+	// and MUSTER_TLS_DIR environment variables.
 	CAFile, TLSDir string
 
 	// Identity is the service name that this application presents in mTLS connections, both as a
@@ -66,18 +70,19 @@ type Config struct {
 	// memory.
 	IdentityDir string
 
-	// RejectPlaintext makes [Client.Listener] reject plaintext connections even when the access rules
-	// are not enforced. It requires Identity to be set.
+	// RejectPlaintext makes [Client.Listener] always reject plaintext connections. By default, they
+	// are rejected only when the service's access rules are enforced. It requires Identity to be
+	// set.
 	RejectPlaintext bool
 
-	// Name identifies this client in the result of a drain if the client fails to acknowledge the
-	// deregistration. It must be at most 128 bytes long. The default is built from the host name,
+	// Name identifies this client in drain results, which list the clients that did not acknowledge
+	// a deregistration. It must be at most 128 bytes long. The default is built from the host name,
 	// the process ID and a random suffix.
 	Name string
 
-	// Caller is the name under which this application appears in the registry's lists of calls and
-	// watchers. It must be a valid service name. It defaults to Identity, then to the first service
-	// that the client registers, and finally to the name of the executable.
+	// Caller is the name that the registry shows for this application when it lists who calls or
+	// watches a service. It must be a valid service name. It defaults to Identity, then to the
+	// first service that the client registers, and finally to the name of the executable.
 	Caller string
 
 	// CacheFile is the path of a file in which the cache is persisted, so that the application can
@@ -109,9 +114,10 @@ type Config struct {
 	TLSConfig *tls.Config
 
 	// Transport is used to send requests to the nodes. If it is nil, the client uses a built-in
-	// HTTP/1 transport. Only the built-in transport limits dials to each node, which helps when
-	// many clients start at once. An HTTP/2 transport must enable pings to detect dead connections;
-	// see [http.HTTP2Config].
+	// HTTP/1 transport. The built-in transport throttles connection attempts to each node, which
+	// helps when many clients start at once; a custom transport is not throttled.
+	//
+	// An HTTP/2 transport must enable pings to detect dead connections; see [http.HTTP2Config].
 	Transport http.RoundTripper
 
 	commandSlot //nolint:unused // apiclient.CommandOf reaches it through a promoted method.

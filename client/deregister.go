@@ -17,17 +17,20 @@ const closeTimeout = 10 * time.Second
 // Close stops the heartbeats and deregisters the instance. It blocks until the deregistration
 // completes, ctx is done, or 10 seconds have passed.
 //
-// If Close returns an error, the client keeps retrying in the background until it is closed, and
-// Close may be called again. After a successful Close or [Registration.Drain], Close is a no-op. It
-// may be called even after [Client.Close].
+// If Close returns an error, you may call it again. The client also keeps retrying in the
+// background until [Client.Close] is called.
+//
+// Close is a no-op after a successful Close or [Registration.Drain]. It may be called even after
+// the client has been closed.
 //
 // If a newer process has taken over the instance, Close leaves the instance registered and returns
 // nil.
 func (r *Registration) Close(ctx context.Context) error { return r.close(ctx, nil) }
 
-// CloseAfterExit is like [Registration.Close], but also records in the history how the process
-// exited. It is intended for supervisors whose child process exited without being asked to stop. If
-// exit is invalid, CloseAfterExit does nothing and returns a [registry.InvalidError].
+// CloseAfterExit is like [Registration.Close], but also records the exit status of the instance's
+// process in the registry's history. It is intended for supervisors whose child process exited
+// without being asked to stop. If exit is invalid, CloseAfterExit does nothing and returns a
+// [registry.InvalidError].
 func (r *Registration) CloseAfterExit(ctx context.Context, exit registry.Exit) error {
 	if err := exit.Validate(); err != nil {
 		return err

@@ -15,10 +15,11 @@ import (
 // excluded. Discover ignores the traffic split in the service's policy; use package lb to honor it.
 //
 // The first call for a service starts a watch and waits for the instances to arrive. Later calls
-// are served from the cache; see [Config.Linger]. The result reflects the client's own writes. If
-// no node responds, Discover returns the cached instances, whose age is available from
-// [Client.Age]. However, if the cache is missing one of the client's own writes, Discover falls
-// back to it only after all nodes have failed.
+// are served from the cache; see [Config.Linger]. The result reflects the client's own writes.
+//
+// If no node responds, Discover returns the cached instances; [Client.Age] reports how old they
+// are. If the cache does not yet include one of the client's own writes, Discover tries every node
+// before it falls back to the cache.
 //
 // Discover returns [registry.ErrServiceNotFound] if the service has no instances, and
 // [registry.ErrNoHealthyInstances] if none of them is healthy. If the context deadline or
@@ -116,8 +117,8 @@ type ReadOption func(*readOptions)
 
 type readOptions apiclient.Query
 
-// Linearizable requests a result that reflects every write, from any client, that was acknowledged
-// before the call. The node must contact the leader, so the read requires a quorum.
+// Linearizable requests a strongly consistent read: the result reflects every write that any client
+// completed before the call. The node must contact the leader, so the read requires a quorum.
 func Linearizable() ReadOption { return func(q *readOptions) { q.Linearizable = true } }
 
 // MaxStale limits how stale the result may be. The read must be served by a node whose state was

@@ -23,8 +23,8 @@ const (
 // DrainError is returned by [Registration.Drain] when the instance was deregistered but some
 // clients may still be using it.
 type DrainError struct {
-	// Index is the index at which the deregistration was committed. It is 0 if another client
-	// deregistered the instance or took it over.
+	// Index is the registry index at which the deregistration was committed. It is 0 if another
+	// client deregistered the instance or took it over.
 	Index uint64
 
 	Confirmed   int      // number of watches that acknowledged the deregistration
@@ -43,15 +43,16 @@ func (e *DrainError) Error() string {
 // Unwrap returns e.Err.
 func (e *DrainError) Unwrap() error { return e.Err }
 
-// Drain stops the heartbeats, deregisters the instance, and waits until every acknowledging watch
-// on the service has seen the deregistration. From then on, no client that uses this package picks
-// the instance. Earlier calls may still be in flight, so shut the server down gracefully after
-// Drain returns.
+// Drain stops the heartbeats, deregisters the instance, and waits for the clients that are watching
+// the service to acknowledge the deregistration. From then on, no client that uses this package
+// picks the instance. Drain does not wait for watches that never send acknowledgements.
+//
+// Earlier calls may still be in flight, so shut the server down gracefully after Drain returns.
 //
 // Drain gives up when ctx is done or after one minute. If a node fails, Drain fails over to
-// another. A [*DrainError] means that the instance was deregistered but not every watch
-// acknowledged it. After any other error, the instance may still be registered, and Drain or Close
-// may be called again.
+// another. A [*DrainError] means that the instance was deregistered, but some clients did not
+// acknowledge the change. After any other error, the instance may still be registered, and Drain or
+// Close may be called again.
 func (r *Registration) Drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, api.MaxDrain)
 	defer cancel()

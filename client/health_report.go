@@ -14,9 +14,10 @@ import (
 // [registry.Unhealthy] stays registered but is excluded from discovery. Report blocks until the
 // registry accepts the report or ctx is done; see also [Config.Timeout].
 //
-// The client resends the latest report whenever it has to re-register the instance. It also keeps
-// retrying after Report returns an error, unless the report is invalid or the registration or the
-// client has been closed. The report stops applying when another process takes over the instance.
+// The client resends the latest report whenever it has to re-register the instance. If Report
+// returns an error, the client keeps retrying in the background. It does not retry an invalid
+// report, and it stops once the registration or the client is closed. The report stops applying
+// when another process takes over the instance.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
 	g, name := r.owner.group, r.owner.name
 	ctx, end := g.tracer.start(ctx, "muster.Report", name.Service, name.ID)

@@ -9,29 +9,30 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// HoldError indicates that a rollout is holding back the readiness of an instance, because its
-// version is either the canary or has been rejected. See [Registration.AwaitReady].
+// HoldError indicates that an instance is not ready because of a rollout: its version is either
+// still being evaluated as the canary or has been rejected. See [Registration.AwaitReady].
 type HoldError struct {
 	Service string
 	Version string
 	State   registry.RolloutState // [registry.RolloutRunning] or [registry.RolloutRolledBack]
 
 	// Pending reports whether the instance can still become ready without operator intervention, in
-	// which case a supervisor should keep waiting. It is true for a healthy canary instance, and
-	// for a healthy instance of a rejected version while the baseline has no healthy instances.
+	// which case a supervisor should keep waiting. It is true if the instance is healthy and runs
+	// the canary version. It is also true if the instance is healthy and runs a rejected version,
+	// but the baseline has no healthy instances.
 	Pending bool
 
-	// Elapsed is how much of the rollout has been completed, and Duration is its total length. Both
-	// are 0 unless the instance is a healthy canary instance.
+	// Elapsed is how far the rollout has progressed, and Duration is its total length. Both are 0
+	// unless the instance is healthy and runs the canary version.
 	Elapsed, Duration time.Duration
 
 	detail string
 }
 
-// Error describes the hold. The message omits the rollout's progress, so it changes only when the
-// reason for the hold does.
+// Error explains why the instance is not ready. The message omits the rollout's progress, so it
+// stays the same until the reason changes.
 func (e *HoldError) Error() string {
-	text := fmt.Sprintf("%s %s is the canary and is awaiting the rollout verdict", e.Service, e.Version)
+	text := fmt.Sprintf("%s %s is the canary and is waiting to be accepted or rejected", e.Service, e.Version)
 	if e.State == registry.RolloutRolledBack {
 		text = fmt.Sprintf("%s %s was rejected", e.Service, e.Version)
 	}
@@ -92,7 +93,7 @@ func (h *hold) readFailed(err error) {
 		return
 	}
 	reason := *h.reason // The application may still use the previous one.
-	reason.detail = "the registry is not responding, so readiness remains on hold"
+	reason.detail = "the registry is not responding, so the instance cannot become ready yet"
 	if apiclient.IsCredentialError(err) {
 		reason.Pending = false
 		reason.detail = "failed to read the rollout: " + err.Error()

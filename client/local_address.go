@@ -12,16 +12,18 @@ import (
 // cachedNodesWait limits the wait for the addresses of the nodes, if the cache has older ones.
 const cachedNodesWait = 3 * time.Second
 
-// LocalAddress returns the IP address that an application on this machine should register, which is
-// the source address that the machine uses to reach the registry nodes. Behind NAT, for example in
+// LocalAddress returns the IP address that an application on this machine should register. This is
+// the source address of the machine's connections to the registry nodes. Behind NAT, for example in
 // a container with published ports, configure the address explicitly instead. If the address can
 // change, see [Client.AwaitAddressChange].
 //
 // If [Config.Addrs] contains only loopback addresses, LocalAddress asks a node for the advertised
-// addresses of all nodes and uses those. It therefore returns a loopback address only if the whole
-// cluster runs on loopback. If the request fails or takes more than 3 seconds, LocalAddress falls
-// back to the previous response, which is persisted in [Config.CacheFile]. If there is no previous
-// response, it waits longer and returns an error if the request fails.
+// addresses of all nodes, and returns the source address for reaching those. The result is
+// therefore a loopback address only if the whole cluster runs on loopback.
+//
+// The advertised addresses are cached and persisted in [Config.CacheFile]. LocalAddress uses the
+// cached addresses if the request fails or takes more than 3 seconds. If none are cached, the
+// 3-second limit does not apply, and a failed request results in an error.
 func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	return apiclient.LocalAddress(ctx, c.config.Addrs, c.advertisedAddresses)
 }

@@ -16,20 +16,22 @@ import (
 // rulesRetryDelay is the delay before a listener asks again for room on a stream that was full.
 const rulesRetryDelay = 10 * time.Second
 
-// Listener wraps l in a listener that terminates mTLS as [Config.Identity] and applies the access
-// rules of that service. Serve HTTP, gRPC or any other protocol on it without adding TLS. Closing
-// the returned listener closes l. If the client has no identity, Listener returns l unchanged.
+// Listener wraps l in a listener that terminates mTLS. It presents the certificate of the service
+// named by [Config.Identity] and applies that service's access rules. Serve HTTP, gRPC or any other
+// protocol on it without adding TLS. Closing the returned listener closes l. If the client has no
+// identity, Listener returns l unchanged.
 //
 // The listener also accepts plaintext connections, unless the rules are enforced or
-// [Config.RejectPlaintext] is set. It distinguishes the two by the first byte that the caller
-// sends, so plaintext callers cannot reach a server that speaks first or that uses its own TLS.
+// [Config.RejectPlaintext] is set. It tells plaintext from mTLS by the first byte that the caller
+// sends. As a result, callers without mTLS cannot connect if the server sends the first message or
+// uses its own TLS.
 //
 // The listener accepts no connections until it has both its certificate and the access rules. When
 // the rules change, it closes any connections that are no longer allowed. After [Client.Close], it
 // keeps applying the last known rules.
 //
-// Once Listener has been called, the client sets [registry.Instance.Identity] on every instance of
-// the service that it registers, including those registered earlier. It registers these instances
+// Calling Listener also affects the instances of that service that the client registers, including
+// those registered earlier. The client sets [registry.Instance.Identity] on them, registers them
 // only when the listener is ready, and suspends their heartbeats while the certificate is expired.
 //
 // Accepted connections are not of type [net.TCPConn], and the local address of a TLS connection is

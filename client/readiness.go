@@ -27,13 +27,14 @@ var (
 
 // AwaitReady blocks until the instance is ready, so that a rolling update can move on to the next
 // instance. An instance is ready when it is registered, healthy, reachable under the access rules
-// of its service, and not held by a rollout. Call AwaitReady once, after the server has started
-// accepting requests, and signal readiness to systemd or Kubernetes when it returns nil.
+// of its service, and not held back by a rollout. Call AwaitReady once, after the server has
+// started accepting requests, and signal readiness to systemd or Kubernetes when it returns nil.
 //
-// With automatic rollouts, an instance is held while its version is the canary or has been
-// rejected. A held instance stays registered and receives its share of the traffic, but is not
-// ready. A deployment tool that waits for readiness therefore stops at the first instance of a bad
-// version. An instance is not held in the following cases:
+// With automatic rollouts, an instance is held back while its version is being evaluated as the
+// canary, or if its version has been rejected. Such an instance stays registered and receives its
+// share of the traffic, but is not ready. A deployment tool that waits for readiness therefore
+// stops at the first instance of a bad version. An instance is not held back in the following
+// cases:
 //
 //   - It starts in maintenance.
 //   - Its version was rejected, but the baseline has had no healthy instances for
@@ -42,13 +43,13 @@ var (
 //   - It has been ready before. Later calls to AwaitReady return immediately.
 //
 // AwaitReady also returns nil if the registry has been down for 5 seconds, because callers may
-// still have the instance in their caches. However, an outage never releases a hold, and never ends
-// the wait for a registered instance whose rollout has not been read yet. Rejected credentials do
-// not count as an outage.
+// still have the instance in their caches. There are two exceptions, in which AwaitReady keeps
+// waiting: the instance was already being held back, or it is registered but the client has not
+// read the state of its rollout yet. Rejected credentials do not count as an outage.
 //
-// If onWait is not nil, it is called after each poll, at least every 4 seconds, with the reason why
-// the instance is not ready. During a hold, the reason is a [*HoldError]. onWait runs in the
-// calling goroutine.
+// If onWait is not nil, it is called with the reason why the instance is not ready. This happens
+// after each poll, at least every 4 seconds. While a rollout is holding the instance back, the
+// reason is a [*HoldError]. onWait runs in the calling goroutine.
 //
 // AwaitReady keeps waiting even if the version is rejected, because an operator can still promote
 // it. It returns an error only if ctx is done or if the registration or the client is closed.

@@ -51,9 +51,9 @@ func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
 }
 
-// AsStandby is like [InBackground], but never takes the instance over from another client. If
-// another client has already registered the instance, the registration stays in the [Superseded]
-// state until that client is gone.
+// AsStandby is like [InBackground], but never replaces another client's registration of the same
+// instance. If such a registration exists, this one waits in the [Superseded] state until the other
+// client is gone.
 func AsStandby() RegisterOption {
 	return func(o *registerOptions) {
 		o.background = true
@@ -74,9 +74,9 @@ func AsStandby() RegisterOption {
 //
 // If another client later registers the same service and ID, that client takes over the instance.
 // The state becomes [Superseded], and further calls to Register for the instance return
-// [registry.ErrSuperseded]. This client re-registers the instance once the other client deregisters
-// it, or once the other client's lease has been expired for a full TTL. The client sets
-// [registry.Instance.RegistrationID] so that the registry can tell the two apart.
+// [registry.ErrSuperseded]. This client registers the instance again when the other client
+// deregisters it, or one TTL after the other client's lease expires. The client sets
+// [registry.Instance.RegistrationID] so that the registry can tell the two registrations apart.
 func (c *Client) Register(
 	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
 ) (_ *Registration, err error) {

@@ -34,10 +34,11 @@ const (
 
 // These errors explain why the client had to re-register an instance; see [Status.Reason].
 var (
-	// ErrNotRegistered indicates that the registry no longer had the instance.
+	// ErrNotRegistered indicates that the instance was missing from the registry.
 	ErrNotRegistered = errors.New("instance is no longer registered")
 
-	// ErrOverwritten indicates that the registry held a different definition of the instance.
+	// ErrOverwritten indicates that the instance was overwritten in the registry with a different
+	// definition.
 	ErrOverwritten = errors.New("instance was overwritten by a different registration")
 )
 

@@ -17,9 +17,9 @@ import (
 // service does not exist, the snapshot has no instances but may still have a policy. A slow
 // consumer may miss intermediate snapshots, but always receives the latest one.
 //
-// The first snapshot reflects the client's own writes. If no node responds within a second, it is
-// served from the cache. If the cache is missing one of the client's own writes, this fallback
-// happens only after all nodes have failed.
+// The first snapshot reflects the client's own writes. If no node responds within a second, the
+// snapshot is served from the cache. If the cache does not yet include one of the client's own
+// writes, Watch tries every node before it falls back to the cache.
 //
 // Watch may also yield the following errors, none of which ends the iteration:
 //

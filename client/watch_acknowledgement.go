@@ -54,10 +54,12 @@ func (c *Client) acknowledge(ctx context.Context) {
 	}
 }
 
-// DelayAcknowledgement lets a [Client.Watch] loop continue without acknowledging the snapshot that
-// it just received. Drains wait until the returned function is called. Use it when calls to a
-// removed instance are still in flight. Call the returned function within a few seconds, because
-// the delay also blocks the acknowledgement of later changes to any service.
+// DelayAcknowledgement postpones the acknowledgement of the snapshot that [Client.Watch] just
+// yielded, until the returned function is called. The watch loop can continue in the meantime, but
+// drains keep waiting. Use it when calls to a removed instance are still in flight.
+//
+// Call the returned function within a few seconds, because the delay also blocks the
+// acknowledgement of later changes to any service.
 func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()

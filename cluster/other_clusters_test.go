@@ -156,7 +156,7 @@ func TestFirstNodeWithoutItsDiskFormsNoClusterBesideOthers(t *testing.T) {
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
 		first := c.nodes[0].withoutDisk(func(c *Config) { c.Membership.BootstrapDelay = 5 * time.Second })
 		first.logs.WaitFor(t, "detected an existing cluster")
-		first.waitForReason("One of its members is running on " + c.nodes[1].host)
+		first.waitForReason("A member of that cluster is running on " + c.nodes[1].host)
 		if id := first.ClusterID(); id != "" {
 			t.Errorf("the node is in cluster %s, want none", id)
 		}

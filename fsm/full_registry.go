@@ -97,7 +97,7 @@ func (m *Machine) exceeds(state *catalog.State, op operation.Operation) (advice 
 func (m *Machine) textExceeds(state *catalog.State, text string) (advice string) {
 	limit := m.capacity + m.capacity/textReserveDivisor
 	if len(text) > shortText && state.Size() >= limit {
-		return fmt.Sprintf("shorten the output or reason to at most %d bytes", shortText)
+		return fmt.Sprintf("shorten the check output or maintenance reason to at most %d bytes", shortText)
 	}
 	return ""
 }

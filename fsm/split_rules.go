@@ -17,8 +17,8 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 	switch {
 	case next.RolloutDuration() > 0 && old.RolloutDuration() > 0:
 		return fmt.Errorf("%w: cannot set a split for %s while automatic rollouts are enabled; "+
-			"stop traffic to a version with 'muster rollout abort %[2]s VERSION', "+
-			"or run 'muster rollout disable %[2]s' first",
+			"run 'muster rollout disable %[2]s' first, "+
+			"or use 'muster rollout abort %[2]s VERSION' to stop sending traffic to a version",
 			fault.ErrConflict, next.Service)
 	case next.RolloutDuration() > 0:
 		return fmt.Errorf("%w: %s cannot use automatic rollouts while it has a split (%s); "+

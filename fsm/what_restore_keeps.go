@@ -162,9 +162,9 @@ func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
 	onlySnapshotHasTokens := present.Len() == 0 && saved.Len() > 0
 	switch {
 	case c == NoTokenChoice && onlySnapshotHasTokens:
-		const format = "%w: this cluster has no tokens, but the snapshot contains %d that may since have been " +
-			"revoked; set the tokens parameter to 'restore' to import them or to 'keep' to leave the cluster without " +
-			"tokens; nothing was changed"
+		const format = "%w: this cluster has no tokens, but the snapshot contains %d, which may have been " +
+			"revoked after it was taken; set the tokens parameter to 'restore' (import them) or 'keep' " +
+			"(leave the cluster without tokens); nothing was changed"
 		return present, fmt.Errorf(format, fault.ErrConflict, saved.Len())
 	case c == RestoreTokens && present.Len() > 0:
 		const format = "%w: a restore cannot replace this cluster's %d existing tokens; " +

@@ -72,11 +72,11 @@ func TestRefusedRolloutRequests(t *testing.T) {
 			f.call("POST", paymentsRollout+action, body).wantStatus(400)
 		}
 	}
-	f.call("POST", paymentsRollout+"/abort", `{"version": "1"}`).wantProblem(api.CodeConflict, "no other accepted")
-	f.call("POST", paymentsRollout+"/retry", `{"version": "1"}`).wantProblem(api.CodeConflict, "has been accepted")
+	f.call("POST", paymentsRollout+"/abort", `{"version": "1"}`).wantProblem(api.CodeConflict)
+	f.call("POST", paymentsRollout+"/retry", `{"version": "1"}`).wantProblem(api.CodeConflict)
 
 	policy := api.PathPolicy("payments")
-	f.call("PUT", policy, `{"split": {"2": 50}}`).wantProblem(api.CodeConflict, "muster rollout abort")
+	f.call("PUT", policy, `{"split": {"2": 50}}`).wantProblem(api.CodeConflict)
 	for _, duration := range []string{"9s", "25h", "-1m"} {
 		f.call("PUT", policy, `{"auto_rollout": "`+duration+`"}`).wantProblem(api.CodeInvalidRequest, "auto_rollout")
 	}

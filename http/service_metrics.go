@@ -75,9 +75,9 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	rate := newGauge("muster_service_calls_per_second",
 		"Recent rate of calls to the service, as reported by callers.")
 	failed := newGauge("muster_service_failed_calls_per_second",
-		"Recent rate of calls to the service that failed after all retries.")
+		"Recent rate of failed calls to the service. A call counts as failed only after all retries.")
 	retries := newGauge("muster_service_retry_ratio",
-		"Fraction of recent tries to the service that were retries or hedged tries.")
+		"Fraction of recent requests to the service that were retries or hedged requests.")
 	p99 := newGauge("muster_service_call_p99_seconds",
 		"99th percentile latency of recent calls to the service.")
 	servedFrom := newGauge("muster_service_failover_timestamp_seconds",

@@ -159,9 +159,9 @@ func (u *upload) explain(err error) error {
 	case u.isStopping():
 		return node.ErrShuttingDown
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("%w (limit slow_client): upload stalled: "+
-			"less than %d KiB received in %s, after %d bytes in total; nothing was changed",
-			fault.ErrTimeout, pieceSize>>10, requestTimeout, u.bytes)
+		return fmt.Errorf("%w (limit slow_client): upload stalled after %d bytes: "+
+			"received less than %d KiB in the last %s; nothing was changed",
+			fault.ErrTimeout, u.bytes, pieceSize>>10, requestTimeout)
 	default:
 		return invalid("body", "read failed after %d bytes: %v; nothing was changed", u.bytes, err)
 	}

@@ -64,9 +64,9 @@ func (b *Balancer) Service(name string) *Service { return &Service{b, registry.F
 // Filter returns the filter set by [WithFilter], or nil if there is none.
 func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
 
-// SelectInstance selects an instance without tracking a call or consuming a circuit breaker probe.
-// It returns the same errors as [Service.Acquire], except that it never fails because of open
-// circuit breakers.
+// SelectInstance selects an instance, but does not track a call to it or use up one of its circuit
+// breaker's probes. It returns the same errors as [Service.Acquire], except that it never fails
+// because of open circuit breakers.
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
 	c, err := b.candidatesOf(ctx, registry.FoldName(service))
 	if err != nil {
@@ -141,7 +141,7 @@ func (s *serviceState) addEvent(e Event) {
 type Query struct {
 	// Key is an optional affinity key, such as a user ID. It determines which version of a split
 	// receives the call and, with the "rendezvous" strategy, which instance. If Key is empty, the
-	// policy's sticky header or cookie in Header is used instead.
+	// key is taken from Header, using the sticky header or cookie that the policy names.
 	Key string
 
 	Tried *Tried // instances to exclude; may be nil
@@ -154,20 +154,21 @@ type Query struct {
 	// Tag restricts the call to instances with this tag. The match is case-insensitive.
 	Tag string
 
-	// Stream marks a call whose response may start or end at any time. Its latency is not
-	// measured, and it does not count as load when non-streaming calls are balanced.
+	// Stream marks a long-lived call, such as a stream or a long poll. Its latency is not measured,
+	// and it does not count as load when non-streaming calls are balanced.
 	Stream bool
 
-	// Dial marks a stream that represents a connection attempt. It counts as successful only
-	// after [Call.ResponseStarted].
+	// Dial indicates that the stream is a connection attempt. The attempt counts as successful only
+	// once [Call.ResponseStarted] has been called.
 	Dial bool
 
-	// Header holds the request headers, from which the balancer reads the sticky header or cookie
-	// and the pin header named by the [registry.Policy]. It may be nil.
+	// Header holds the request headers, and may be nil. The balancer uses them if the
+	// [registry.Policy] names a header or cookie for sticky routing, or a header that pins a
+	// request to a version.
 	Header http.Header
 
-	// Untrusted marks a request from an untrusted client. The pin header of such a request is
-	// ignored.
+	// Untrusted marks a request from an untrusted client. Such a request cannot select a version
+	// through the policy's pin header.
 	Untrusted bool
 
 	// Baseline restricts the call to the baseline versions, excluding any canary. See
@@ -220,16 +221,17 @@ func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 // Acquire selects an instance for a call. The caller must finish the call with [Call.Done].
 //
 // The first Acquire for a service blocks until the instances have been loaded. It gives up when ctx
-// is done or, if ctx has no deadline, when the source reports an error. Later calls do not wait for
-// the source.
+// is done. If ctx has no deadline, it also gives up when the source reports an error. Later calls
+// do not wait for the source.
 //
 // A returned error matches one of the following:
 //
 //   - [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances], if the source reports no
 //     instances or no healthy ones.
 //   - [ErrAllTried], if the query excludes every instance.
-//   - [breaker.ErrOpen], if the circuit breakers reject the call. They reject a first try only if
-//     connections to all instances are timing out and each instance already has a try in flight.
+//   - [breaker.ErrOpen], if the circuit breakers reject the call. The first try of a call is
+//     rejected only if connections to all instances are timing out and each instance already has a
+//     try in flight.
 //   - [ErrClosed], if the balancer is closed.
 //   - The context's error, if ctx is done.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {

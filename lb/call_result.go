@@ -9,7 +9,7 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Result classifies what a call indicates about the health of the instance that handled it.
+// Result classifies a call by what it reveals about the health of the instance.
 type Result int8
 
 // These are the possible results of a call.
@@ -47,9 +47,11 @@ const (
 func (r Result) isResponse() bool { return r == Success || r == ServerError || r == Rejected }
 
 // MinResponseWait is the minimum time that an instance must be given to respond before a missing
-// response counts against it. A call that expires sooner is ignored. A stream that stays open this
-// long cannot trip a circuit breaker, however it ends. A pending call counts toward its instance's
-// load for at least this long.
+// response counts against it. A call whose deadline expires sooner is ignored.
+//
+// The same duration serves two other purposes. A stream that stays open this long cannot trip a
+// circuit breaker, no matter how it ends. And a call that is still waiting for a response counts
+// toward its instance's load for at least this long.
 const MinResponseWait = time.Second
 
 // minConnectTime is how long a caller must have waited for a connection, so that giving up counts
@@ -61,9 +63,9 @@ type Outcome struct {
 	Err    error // the call's error; reported as the cause if it opens the circuit breaker
 	Result Result
 
-	// NoConnection indicates that no connection to the instance could be established. It is implied
-	// if Err comes from a [net.Dialer]. If the instance was being kept in rotation despite an
-	// expired lease, it is removed.
+	// NoConnection indicates that no connection to the instance could be established. It does not
+	// have to be set if Err comes from a [net.Dialer]. If the instance's lease has already expired,
+	// such a failure takes the instance out of rotation.
 	NoConnection bool
 }
 
@@ -162,9 +164,11 @@ func (c *Call) ResponseStarted(o Outcome) {
 // Done finishes the call and records its outcome. Only the first call to Done has an effect.
 //
 // After [Call.ResponseStarted], the outcome describes the remainder of the response, and a failure
-// counts as [ServerError]. Once two responses from an instance have stalled, or have been cut off
-// within [MinResponseWait], each new response from it also counts as ServerError until one
-// completes with [Success].
+// counts as [ServerError].
+//
+// The balancer stops trusting an instance after two broken responses. A response is broken if it
+// stalls, or if it is cut off within [MinResponseWait]. From then on, every new response from that
+// instance counts as ServerError, until one completes with [Success].
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return

@@ -9,16 +9,16 @@
 //
 // # Guarantees
 //
-//   - By the time the balancer requests the next snapshot from its source, the previous snapshot is
-//     in effect, and instances that it removed are no longer selected.
+//   - The balancer applies each snapshot from its [Source] before it requests the next one. Once a
+//     snapshot is applied, the instances that it removed are no longer selected.
 //   - With [Local], a call observes every registry change that completed before the call began.
 //   - If the source fails, the balancer keeps using the last known instances. If the source reports
-//     that there are no instances, the balancer accepts that.
+//     that there are no instances, the balancer stops using the previous ones.
 //   - If more than half of the instances in use are unhealthy only because their leases expired,
 //     they stay in rotation. Each one is removed as soon as a connection to it fails.
 //   - With the default strategy, traffic is distributed in proportion to weight. Traffic shifts
-//     away from an instance that fails or hangs, even if it has the highest weight or fails faster
-//     than the others respond.
+//     away from an instance that fails or hangs, even if it has the highest weight or its failures
+//     make it look fast.
 //   - With every strategy, each version receives the share of traffic that the service's policy
 //     assigns to it, as long as it accepts connections.
 //   - Long-running calls, such as uploads and long polls, do not divert traffic from an instance

@@ -12,9 +12,9 @@ type Ejection struct {
 	// the last 20 seconds. The default is 5; a negative value disables ejection.
 	ConsecutiveFailures int
 
-	// Time is the base ejection time. Each repeated ejection lasts one Time longer than the
-	// previous one, up to 5 minutes, and each Interval without an ejection reverses one such
-	// increase. Time defaults to 30 seconds and Interval to 10 seconds.
+	// Time is the base ejection time. Each time an instance is ejected again, its ejection time
+	// grows by Time, up to 5 minutes. It shrinks by the same amount for every Interval that passes
+	// without an ejection. Time defaults to 30 seconds and Interval to 10 seconds.
 	Time, Interval time.Duration
 
 	// MaxShare is the maximum fraction of healthy instances that can be ejected at once. One

@@ -48,10 +48,12 @@ type Source interface {
 	Logger() *slog.Logger
 }
 
-// AddCacheError annotates the error of a failed call with the reason why the source's cached
-// instances may be stale, if there is one. For example, a call to an instance that no longer exists
-// fails with "connection refused", while the root cause may be an expired token that keeps the
-// cache from updating. Because the source may not have noticed this yet, AddCacheError also calls
+// AddCacheError takes the error of a failed call and, if the source's cached instances may be
+// stale, adds the reason to it. For example, a call to an instance that no longer exists fails with
+// "connection refused", while the root cause may be an expired token that keeps the cache from
+// updating.
+//
+// Because the source may not know yet that its cache is stale, AddCacheError also calls
 // [Source.Revalidate]. If source is nil, err is returned unchanged.
 func AddCacheError(err error, source Source, service string) error {
 	if source == nil {

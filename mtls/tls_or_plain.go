@@ -75,7 +75,7 @@ func (c *Incoming) readStart() ([]byte, error) {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return nil, fmt.Errorf("no data received from caller within %s; "+
-			"for server-first protocols, the caller must have an mTLS identity", timeout)
+			"if the protocol requires the server to send data first, the caller must use mTLS", timeout)
 	case err != nil:
 		return nil, errNoData
 	}

@@ -113,8 +113,8 @@ func (n *Node) authorize(c Caller, permission auth.Permission, service string) e
 	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf("%s is missing a required permission: %s",
 		c.identity(), missing))
 	if c.isAnonymous() {
-		refusal = api.NewProblem(api.CodeUnauthorized, "this request requires a token with the following permission: "+
-			""+missing)
+		refusal = api.NewProblem(api.CodeUnauthorized,
+			"this request requires a token with the following permission: "+missing)
 	}
 	refusal.MissingPermission = permission.On(service)
 	return n.refuse(c, refusal)

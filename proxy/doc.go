@@ -6,8 +6,8 @@
 // made with the Go SDK. See docs/guides/proxy.md for the user guide.
 //
 // The proxy is meant to be transparent: anything that works over a direct connection should produce
-// the same result through the proxy, which direct_test.go verifies. The one exception is that a
-// caller that half-closes an HTTP connection is considered to have canceled its call.
+// the same result through the proxy. The tests in direct_test.go verify this. There is one
+// exception: if a caller half-closes an HTTP connection, the proxy treats the call as canceled.
 //
 //   - http_port.go defines the behavior of the general port and of ingress ports.
 //   - route.go routes requests, and tunnel.go relays TCP connections.

@@ -59,13 +59,13 @@ func (g *addressGuard) refresh(ctx context.Context) time.Duration {
 	defer g.mu.Unlock()
 	switch {
 	case err != nil:
-		g.loopbackErr = fmt.Errorf("%w: loopback address; cannot determine whether the cluster is also on loopback: %w",
-			errProhibited, err)
+		g.loopbackErr = fmt.Errorf("%w: loopback addresses are allowed only if the cluster runs on loopback, "+
+			"which could not be verified: %w", errProhibited, err)
 	case nodesAreOnLoopback:
 		g.loopbackErr = nil
 	default:
 		g.loopbackErr = fmt.Errorf("%w: loopback address; register the instance with a routable address "+
-			"(this machine's is %s)", errProhibited, local)
+			"(this machine's address is %s)", errProhibited, local)
 	}
 
 	isOutage := err != nil && !errors.Is(err, client.ErrUnauthorized)

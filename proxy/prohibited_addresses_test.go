@@ -50,12 +50,12 @@ func TestLoopbackFollowsTheNodes(t *testing.T) {
 			}
 		}
 
-		want("cannot determine whether")
+		want("could not be verified")
 		answers <- "127.0.0.1"
 		time.Sleep(guardRetryInterval)
 		want("<nil>")
 		answers <- "192.0.2.7"
 		time.Sleep(guardRefreshInterval)
-		want("this machine's is 192.0.2.7")
+		want("this machine's address is 192.0.2.7")
 	})
 }

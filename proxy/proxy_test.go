@@ -73,7 +73,7 @@ func TestCloseEndsWhatIsLeftAtItsLimit(t *testing.T) {
 	expect(t, tunnel.reader, "a")
 	stream := f.open(f.request(http.MethodGet, "http://payments/events", nil))
 
-	if err := f.close(expired(t)); err == nil || !strings.HasSuffix(err.Error(), ": 3") {
+	if err := f.close(expired(t)); err == nil || !strings.Contains(err.Error(), "closed 3 ") {
 		t.Errorf("got %v, want an error about 3 connections", err)
 	}
 	socket.wantReset()

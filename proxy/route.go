@@ -59,7 +59,7 @@ func (p *Proxy) serveOwnPage(w http.ResponseWriter, r *http.Request) {
 		p.metrics.handler.ServeHTTP(w, r)
 		return
 	}
-	const advice = "use a URL such as http://payments/ if http_proxy is set, or else send 'Host: payments'"
+	const advice = "set http_proxy and use a URL such as http://payments/, or send 'Host: payments'"
 	writeError(w, r, fmt.Errorf("%w: %s", errNoService, advice))
 }
 

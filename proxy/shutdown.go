@@ -38,7 +38,7 @@ func (p *Proxy) Close(ctx context.Context) error {
 	p.otherHosts.close()
 	err := errors.Join(p.http1.transport.Close(), p.http2.transport.Close(), p.dialer.Close())
 	if left > 0 {
-		return fmt.Errorf("graceful shutdown of the proxy timed out; active connections closed: %d", left)
+		return fmt.Errorf("graceful shutdown of the proxy timed out; forcibly closed %d active connection(s)", left)
 	}
 	return err
 }

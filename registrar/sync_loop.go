@@ -348,7 +348,7 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 		if lost > 0 && !l.comparisonIsDue() {
 			l.log.Warn("instances were deregistered or replaced by another client",
 				"owner", owner.Name, "instances", lost,
-				"hint", "syncs with different sources must use different owners")
+				"hint", "if two syncs read from different places, give them different names")
 			l.compareAfter(0)
 		}
 	}
@@ -366,7 +366,7 @@ func (l *Loop) logProblems(plan Plan) {
 		switch {
 		case l.problems[problem]: // It was logged before.
 		case c.Action == Skip && IsCopy(&c.Instance):
-			l.log.Info("skipped copying entry", "entry", c.Origin, "reason", c.Err)
+			l.log.Info("instance not copied", "entry", c.Origin, "reason", c.Err)
 		default:
 			reason := cmp.Or(c.Detail, c.Err.Error())
 			l.log.Warn("entry not synced", "action", c.Action, "entry", c.Origin, "reason", reason)
@@ -430,7 +430,7 @@ func (l *Loop) Metrics() []prometheus.Collector {
 		metric.Gauge("muster_sync_instances",
 			"Number of instances that this sync keeps registered.", nil, count(&l.instances)),
 		metric.Gauge("muster_sync_refused_entries",
-			"Number of source entries refused because they are invalid, unreadable or not permitted by the token.",
+			"Number of entries that the sync rejected as invalid, unreadable or outside its token's permissions.",
 			nil, count(&l.refused)),
 		metric.Gauge("muster_sync_source_age_seconds",
 			"Seconds since the source was last listed successfully.", nil, age(&l.listedAt)),

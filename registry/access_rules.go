@@ -14,8 +14,8 @@ const (
 	maxAllowedBytes = 4 << 10 // of all names together
 )
 
-// Access holds the rules that determine which callers may call a service. The rules are applied by
-// the service's listeners; see docs/guides/mutual-tls.md. A nil *Access is equivalent to the zero
+// Access holds the rules that determine which callers may call a service. The service's mTLS
+// listeners apply the rules; see docs/guides/mutual-tls.md. A nil *Access is equivalent to the zero
 // value, which contains no rules.
 type Access struct {
 	// Allow lists the allowed callers. Each entry is either a service name or a name prefix
@@ -77,9 +77,9 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable returns a service's instances as they should appear to callers. If the rules are
-// enforced, instances without an identity are marked as in maintenance, because a caller cannot
-// verify that they belong to the service. Callable does not modify its argument.
+// Callable returns the callers' view of a service's instances. If the rules are enforced, it puts
+// every instance that has no identity (mTLS certificate) into maintenance, because callers cannot
+// authenticate such an instance. Callable does not modify its argument.
 func (a *Access) Callable(instances []Instance) []Instance {
 	if !a.Enforced() {
 		return instances
@@ -125,9 +125,11 @@ func (a *Access) validate() error {
 	return validateLength("access.allow", strings.Join(a.Allow, ""), maxAllowedBytes)
 }
 
-// ValidateIdentity returns an [InvalidError] for the given field if service cannot be used as an
-// identity in a certificate. The name must be lowercase and must not contain ":" or "/". These two
-// characters are valid in service names, but not in a path segment of a SPIFFE ID.
+// ValidateIdentity checks that a service name can be used as the identity in a certificate. If not,
+// it returns an [InvalidError] that names field.
+//
+// The name must be lowercase and must not contain ":" or "/". These two characters are valid in
+// service names, but not in a path segment of a SPIFFE ID.
 func ValidateIdentity(field, service string) error {
 	isStoredName := ValidName(service) && service == FoldName(service)
 	fitsSPIFFE := !strings.ContainsAny(service, ":/")

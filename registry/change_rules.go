@@ -26,9 +26,11 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 	return r.Index
 }
 
-// ReportHealth applies a health report as described in [Registry.ReportHealth]. A report for a
-// check also restarts that check's TTL. For a report on the instance itself, by is stored in
-// [Instance.ReportedBy]. ReportHealth returns [ErrCheckNotFound] if the named check does not exist.
+// ReportHealth applies a health report as described in [Registry.ReportHealth]. It returns
+// [ErrCheckNotFound] if the named check does not exist.
+//
+// A report for a check also restarts that check's TTL. A report for the instance itself records the
+// reporter's registration ID, given by the by argument, in [Instance.ReportedBy].
 func (r Revision) ReportHealth(old *Instance, check string, report Report, by string) (*Instance, error) {
 	if check != "" {
 		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
@@ -77,8 +79,8 @@ func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 	return &next, nil
 }
 
-// SetMaintenance enables or disables maintenance for the instance itself, as opposed to its host.
-// The reason is ignored unless m.Enabled is true.
+// SetMaintenance enables or disables the instance's own maintenance mode, which is separate from
+// that of its host. m.Reason is ignored unless m.Enabled is true.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	m.Host = ""
 	if !m.Enabled {
@@ -114,8 +116,8 @@ func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	return &next
 }
 
-// MarkModified updates the ModifyIndex, status and timestamps of next for a change that must be
-// visible to watchers. For a new instance, old is nil.
+// MarkModified makes the change from old to next visible to watchers by updating next's
+// ModifyIndex, status and timestamps. For a new instance, old is nil.
 func (r Revision) MarkModified(old, next *Instance) {
 	next.ModifyIndex = r.Index
 	next.updateStatus()

@@ -55,10 +55,13 @@ const (
 	defaultCheckMethod   = "GET"
 )
 
-// Check holds the definition of a health check and its latest result. HTTP, TCP and gRPC checks are
-// run by the registry against the instance's address. The status of a TTL check is reported by a
-// client instead, and the check becomes unhealthy if no report arrives within the TTL. TTL and
-// DeregisterAfter are enforced only by a Muster server, not by an embedded [Registry].
+// Check holds the definition of a health check and its latest result.
+//
+// The registry runs HTTP, TCP and gRPC checks against the instance's address. For a TTL check, a
+// client reports the status instead, and the check becomes unhealthy if no report arrives within
+// the TTL.
+//
+// Only a Muster server enforces TTL and DeregisterAfter; an embedded [Registry] does not.
 //
 // By default, Interval is 10 s, Timeout is 2 s (capped at Interval), Rise is 1 and Fall is 3. HTTP
 // checks default to GET /health.
@@ -103,12 +106,12 @@ type Check struct {
 	// a Muster server. For a human-readable description of the result, use [Check.Explanation].
 	Reason CheckReason `json:"reason,omitempty" bexpr:"reason"`
 
-	// HoldTime is how long the check must keep passing before the instance returns to discovery. It
-	// is zero unless Reason is [ReasonDamped].
+	// HoldTime is how long a flapping instance must keep passing the check before it becomes
+	// discoverable again. It is zero unless Reason is [ReasonDamped].
 	HoldTime Duration `json:"hold_time,omitempty" bexpr:"-"`
 
-	// Preserved is true if the instance is not responding to any of the nodes that check it, but
-	// self-preservation is holding the check at [Warning]. Self-preservation takes effect when too
+	// Preserved is true if self-preservation is keeping the check at [Warning] even though no node
+	// that runs the check gets a response. Self-preservation keeps instances in discovery when too
 	// many instances of a service stop responding at the same time.
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
 
@@ -116,8 +119,9 @@ type Check struct {
 	// which the check was created.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex identifies the current TTL or DeregisterAfter timer by the index at which it was
-	// last started. It is zero if neither TTL nor DeregisterAfter is set.
+	// LeaseIndex is the log index at which the TTL or DeregisterAfter timer was last started. It
+	// distinguishes the current timer from earlier ones. It is zero if neither TTL nor
+	// DeregisterAfter is set.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
@@ -138,8 +142,8 @@ func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy 
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
 // Warns reports whether the check is in the warning state because of the instance itself. It
-// returns false for warnings that point to a network problem, that is, when the check is preserved
-// or only some nodes can reach the instance.
+// returns false for warnings that point to a network problem, which is the case if
+// [Check.Preserved] is set or only some nodes can reach the instance.
 func (c *Check) Warns() bool {
 	aboutNetwork := c.Preserved || c.Reason == ReasonPartlyReachable
 	return c.Status == Warning && !aboutNetwork
@@ -157,7 +161,7 @@ func (c *Check) Explanation() string {
 	case c.Reason == ReasonTTLExpired:
 		return "TTL expired: no heartbeat for " + c.TTL.String()
 	case c.Reason == ReasonDamped:
-		return "damped: the instance is flapping and will return to service after passing its checks for " +
+		return "damped: the instance is flapping and stays out of discovery until its checks have passed for " +
 			c.HoldTime.String()
 	default:
 		return c.Output

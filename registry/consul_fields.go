@@ -36,7 +36,7 @@ const (
 //   - Its tags are an ordered list rather than a set.
 //   - A registration can set the initial result of a check.
 //   - A check keeps its result as long as its name does not change.
-//   - Deregistering the instance ends its maintenance.
+//   - Deregistering the instance takes it out of maintenance.
 type Consul struct {
 	Host          string // an IP address or a lowercase name; Consul calls this the node
 	ID            string // Consul's service ID, which is unique per host
@@ -51,8 +51,8 @@ type Consul struct {
 type ConsulCheck struct {
 	Name, Notes string
 
-	// Address is the host's address. It is set only if the check connects to the host and the
-	// instance has a different address.
+	// Address is the address of the host (Consul node) that the check connects to. It is empty if
+	// the check does not target the host, or if the host and the instance have the same address.
 	Address string
 
 	// Details holds JSON-encoded fields that the server returns but does not interpret.

@@ -64,10 +64,12 @@ func New() *Registry {
 // [Instance.ModifyIndex], which is unchanged if the registration had no effect. Errors match
 // [ErrInvalid] or [ErrSuperseded].
 //
-// Registration is idempotent: repeating it with the same fields does not notify watchers. If any
-// field differs, the instance keeps its maintenance state, its latest report, and the results of
-// checks whose target is unchanged. However, if the address or port changed, the report and the
-// check results are discarded, because they describe a different process.
+// Registration is idempotent: repeating it with the same fields does not notify watchers.
+//
+// When a registration changes an existing instance, the instance keeps its maintenance state and
+// its latest health report. Each check keeps its result unless its target changed. If the address
+// or port changed, however, the report and all check results are discarded, because they describe a
+// different process.
 //
 // A new [Instance.RegistrationID] counts as a change. If RegistrationID is empty, the instance
 // keeps its current registration ID.
@@ -127,8 +129,8 @@ func (r *Registry) Deregister(service, id string) error {
 // [ErrCheckNotFound] or [ErrInvalid].
 //
 // An instance that is reported as unhealthy or unknown is excluded from discovery until it is
-// reported as healthy again, regardless of its check results. A report for a check remains in
-// effect until the check's own results override it.
+// reported as healthy again, regardless of its check results. A status reported for a check lasts
+// only until later runs of that check change it.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	service = FoldName(service)
 	report = report.Normalize()
@@ -150,9 +152,11 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 }
 
 // ReportDefaultCheck stores the result of the default check in [Instance.Reported]. Package health
-// runs the default check for instances that define no checks of their own. As with other checks,
-// the worse status wins: the result replaces a report made with [Registry.ReportHealth] only if
-// that report is healthy and the result is not. Errors match [ErrInstanceNotFound] or [ErrInvalid].
+// runs the default check for instances that define no checks of their own. Errors match
+// [ErrInstanceNotFound] or [ErrInvalid].
+//
+// If a status was reported manually with [Registry.ReportHealth], the worse status wins: the result
+// replaces the manual report only if the report is healthy and the result is not.
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()
@@ -177,9 +181,9 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 }
 
 // SetMaintenance enables or disables maintenance for an instance. An instance in maintenance stays
-// registered but is excluded from discovery. If the instance is deregistered, its maintenance state
-// is retained for [MaintenanceRetention] and can still be disabled during that period. Errors match
-// [ErrInstanceNotFound] or [ErrInvalid].
+// registered but is excluded from discovery. If the instance is deregistered, the registry
+// remembers its maintenance state for [MaintenanceRetention]. Maintenance can still be disabled
+// during that period. Errors match [ErrInstanceNotFound] or [ErrInvalid].
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	service = FoldName(service)
 	if err := ValidateNames(service, id); err != nil {

@@ -12,9 +12,9 @@ import (
 type Snapshot struct {
 	Service string // the service name, in lowercase
 
-	// Index is the index of the most recent change to the service. If the service no longer exists,
-	// it is an index at which the service was absent. If the watch has never seen the service, it
-	// is zero. Index never decreases within a watch.
+	// Index is the registry index of the service's most recent change. It never decreases within a
+	// watch. If the service has been removed, Index refers to some point after the removal. It is
+	// zero if the watch has never seen the service.
 	Index uint64
 
 	Instances []Instance // all instances regardless of status, sorted by ID
@@ -23,12 +23,12 @@ type Snapshot struct {
 	// while the service has no instances. The policy is shared and must not be modified.
 	Policy *Policy
 
-	// Next lets a load balancer detect that the snapshot is stale before the watch delivers a newer
-	// one. It is set only by lb.Local.
+	// Next fires on the next change to the service. A load balancer can use it to detect that this
+	// snapshot is stale without waiting for the watch. It is set only by lb.Local.
 	Next *Change `json:"-"`
 }
 
-// Change is a one-time notification of a future change to a [Registry]. It is safe for concurrent
+// Change is a signal that fires once, when a [Registry] next changes. It is safe for concurrent
 // use.
 type Change struct {
 	happened atomic.Bool   // A load is several times faster than a test of the channel.
@@ -43,7 +43,7 @@ func (c *Change) announce() {
 }
 
 // Occurred reports whether the change has occurred. It is guaranteed to be true by the time the
-// method that made the change returns. If c is nil, Happened returns false.
+// method that made the change returns. If c is nil, Occurred returns false.
 func (c *Change) Occurred() bool { return c != nil && c.happened.Load() }
 
 // Done returns a channel that is closed when the change occurs.

@@ -15,8 +15,10 @@ import (
 //	lease is nil or any checks as c { c.status == "unhealthy" and c.interval == "10s" }
 //
 // Fields are referred to by their JSON names. Durations are compared as strings, formatted as by
-// [Duration.String]. A missing metadata key never equals any value, and neither do the lease fields
-// of an instance without a lease. A Filter is safe for concurrent use.
+// [Duration.String]. An equality test is always false for a missing metadata key, and for the lease
+// fields of an instance that has no lease.
+//
+// A Filter is safe for concurrent use.
 type Filter struct {
 	evaluator *bexpr.Evaluator
 	size      int

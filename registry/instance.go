@@ -19,8 +19,8 @@ const DefaultWeight = 100
 // be registered again as is. Instances returned by the registry are shared between all readers and
 // must not be modified; use [Instance.Clone] to obtain a copy.
 //
-// In Go, a field with the zero value is treated as unset and takes its default. In a JSON request,
-// an explicit zero is rejected.
+// In Go, a field left at its zero value takes its default. In a JSON request, omit the field
+// instead; an explicit zero is rejected.
 type Instance struct {
 	Service string `json:"service" bexpr:"service"` // case-insensitive; the registry returns it in lowercase
 	ID      string `json:"id,omitempty" bexpr:"id"` // unique per service; defaults to "<address>:<port>"
@@ -73,21 +73,23 @@ type Instance struct {
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"`
 	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`
 
-	// LeaseIndex identifies the current lease by the index at which the instance was last
-	// registered or its expired lease was last revived. It is zero if the instance has no lease.
+	// LeaseIndex is the log index at which the current lease started. A lease starts when the
+	// instance is registered, or when a heartbeat arrives after the previous lease expired. It is
+	// zero if the instance has no lease.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
-	// ReportedBy is the registration ID that was sent with Reported. It is empty if the report came
-	// from a source other than the instance's own process, such as an operator.
+	// ReportedBy is the registration ID of the process that sent the health report in Reported. It
+	// is empty if the report did not come from the instance's own process, for example if an
+	// operator sent it.
 	ReportedBy string `json:"-" bexpr:"-"`
 
-	// MaintenanceBy identifies the client that enabled maintenance. When a server is retaining too
-	// many maintenance records for deregistered instances, it evicts a record of the client that
-	// holds the most.
+	// MaintenanceBy identifies the client that enabled maintenance. A server remembers the
+	// maintenance state of a limited number of deregistered instances. At the limit, it evicts an
+	// entry from the client with the most entries.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
-	// Superseded lists the registration IDs of the most recently superseded processes, newest
-	// first.
+	// Superseded lists the registration IDs of the last few processes that registered this instance
+	// and were then replaced by a newer process. The most recent comes first.
 	Superseded []string `json:"-" bexpr:"-"`
 
 	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API
@@ -208,10 +210,12 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 	})
 }
 
-// SameRegistration reports whether i and other are equal in all client-supplied fields. Both must be
-// normalized or come from a registry. The registration ID, the display name, and the order of tags
-// and checks are ignored. For instances registered through Consul's API, tag order is significant,
-// as is the result of any check whose status can only be set by a registration.
+// SameRegistration reports whether i and other are equal in all client-supplied fields. Both must
+// be normalized or come from a registry. The registration ID, the display name, and the order of
+// tags and checks are ignored.
+//
+// For instances registered through Consul's API, the order of tags does matter. The results of
+// static checks, whose status is set only at registration, are compared as well.
 func (i *Instance) SameRegistration(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&

@@ -16,9 +16,9 @@ type Maintenance struct {
 	Enabled bool   `json:"enabled" bexpr:"enabled"`
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 
-	// Host is the name of the instance's host if the instance is in maintenance only because that
-	// host is. In that case, the instance leaves maintenance when the host does. Host is set only
-	// by a Muster server.
+	// Host names the host (Consul node) from which the instance inherited its maintenance mode. If
+	// it is set, the instance leaves maintenance when the host does. Host is set only by a Muster
+	// server.
 	Host string `json:"host,omitempty" bexpr:"host"`
 }
 

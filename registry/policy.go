@@ -12,11 +12,13 @@ import (
 	"time"
 )
 
-// Policy controls how callers call a service: how traffic is split between versions, how long a
-// call may take, and which calls are retried. All fields are optional. A policy can be created
-// before its service exists, and it remains after the service is gone. Policies returned by a
-// registry are shared between all readers and must not be modified; use [Policy.Clone] to obtain a
-// copy.
+// Policy configures the calls to a service: how traffic is split between versions, how long a call
+// may take, and which calls are retried. All fields are optional.
+//
+// A policy can be created before its service exists, and it remains after the service is gone.
+//
+// Policies returned by a registry are shared between all readers and must not be modified; use
+// [Policy.Clone] to obtain a copy.
 type Policy struct {
 	Service string `json:"service,omitempty"` // the service name, in lowercase
 
@@ -112,8 +114,8 @@ type Route struct {
 // matching prefix, if any, and fills in unset fields from the policy. The returned Timeout is never
 // nil; a value of zero means no timeout.
 //
-// A route that allows more time than the policy does not inherit the policy's TryTimeout, because
-// that would cut its calls short.
+// There is one exception: if the route extends or disables the policy's Timeout, it does not
+// inherit TryTimeout, which would otherwise cut its calls short.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {

@@ -11,9 +11,9 @@ import (
 // successor with its next heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether the instance is owned by a process other than the one with the given
-// registration ID. It returns false if either registrationID or the instance's own registration ID
-// is empty.
+// Supersedes reports whether the process identified by registrationID has been replaced, meaning
+// that the instance is now registered with a different registration ID. It returns false if either
+// registrationID or the instance's own registration ID is empty.
 func (i *Instance) Supersedes(registrationID string) bool {
 	if registrationID == "" || i.RegistrationID == "" {
 		return false

@@ -9,8 +9,8 @@ import (
 // already been superseded.
 //
 // Every registration starts a new lease and restarts the TTLs of the instance's checks. If the
-// previous lease had expired, the latest report and the check results are discarded. A report that
-// a process made about itself is also discarded when another process takes over the instance.
+// previous lease had expired, the latest report and the check results are discarded. When a new
+// process takes over the instance, any health report sent by the previous process is discarded too.
 func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err

@@ -12,12 +12,11 @@ import (
 // RolloutState is the state of a version's automatic rollout.
 type RolloutState string
 
-// These are the rollout states. Every state except RolloutRunning is a verdict that ends the
-// rollout.
+// These are the rollout states. Every state except RolloutRunning is final.
 const (
 	RolloutRunning    RolloutState = "running"     // the version is the current canary
 	RolloutPromoted   RolloutState = "promoted"    // the version was accepted
-	RolloutSkipped    RolloutState = "skipped"     // the version was accepted without a comparison
+	RolloutSkipped    RolloutState = "skipped"     // the version was accepted without canary analysis
 	RolloutRolledBack RolloutState = "rolled_back" // the version was rejected
 )
 
@@ -33,8 +32,8 @@ func (s RolloutState) Accepted() bool { return s == RolloutPromoted || s == Roll
 func (s RolloutState) Label() string { return strings.ReplaceAll(string(s), "_", " ") }
 
 const (
-	// DefaultRolloutDuration is the value to which 'muster rollout enable' sets
-	// [Policy.AutoRollout] by default.
+	// DefaultRolloutDuration is the default duration of a rollout. 'muster rollout enable' stores
+	// it in [Policy.AutoRollout] if no duration is given.
 	DefaultRolloutDuration = 4 * time.Minute
 
 	// FirstStepCap is the maximum percentage of traffic that a canary receives during the first
@@ -62,7 +61,7 @@ type Rollout struct {
 	RolloutDetails `json:"-"`
 }
 
-// RolloutDetails holds the parts of a [Rollout] that do not affect load balancing.
+// RolloutDetails holds the informational fields of a [Rollout], which do not affect load balancing.
 type RolloutDetails struct {
 	ID        uint64        `json:"id"` // the index at which the rollout started
 	StartedAt Time          `json:"started_at"`
@@ -72,8 +71,8 @@ type RolloutDetails struct {
 
 // Share returns the percentage of traffic that the canary should receive, in increments of 0.01.
 // The arguments are the total weights of the healthy canary and baseline instances. The share is
-// proportional to the canary's weight and is limited by Cap. If baselineWeight is zero, the canary
-// receives all traffic.
+// proportional to the canary's weight and is limited by Cap. If only the canary has healthy
+// instances, it receives all traffic.
 func (r *Rollout) Share(canaryWeight, baselineWeight int) float64 {
 	switch {
 	case canaryWeight == 0:

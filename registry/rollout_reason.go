@@ -1,13 +1,13 @@
 package registry
 
-// RolloutReason explains a rollout's verdict. It consists of a reason code and the supporting
+// RolloutReason explains why a rollout ended. It consists of a reason code and the supporting
 // statistics.
 type RolloutReason struct {
 	Code RolloutReasonCode `json:"code"`
 
-	// Canary and Baseline hold the statistics observed by the leader. The values that were compared
-	// may cover only the most recent calls. Both fields are zero if the rollout was ended by an
-	// operator or superseded by another version.
+	// Canary and Baseline hold the statistics observed by the leader. The values used in the
+	// comparison may be based on recent calls only, rather than on the whole rollout. Both fields
+	// are zero if an operator or a newer version ended the rollout.
 	Canary   RolloutStats `json:"canary,omitzero"`
 	Baseline RolloutStats `json:"baseline,omitzero"`
 
@@ -54,13 +54,16 @@ const (
 	// VerdictNoBaseline means that no baseline instance was registered.
 	VerdictNoBaseline RolloutReasonCode = "no_baseline"
 
-	// VerdictBaselineUnhealthy means that the baseline was unhealthy for [RolloutGracePeriod].
+	// VerdictBaselineUnhealthy means that the baseline remained unhealthy throughout
+	// [RolloutGracePeriod].
 	VerdictBaselineUnhealthy RolloutReasonCode = "baseline_unhealthy"
 
-	// VerdictBaselineFailing means that most calls to the baseline failed for [RolloutGracePeriod].
+	// VerdictBaselineFailing means that most calls to the baseline kept failing throughout
+	// [RolloutGracePeriod].
 	VerdictBaselineFailing RolloutReasonCode = "baseline_failing"
 
-	// VerdictNoTraffic means that the canary or the baseline received no traffic to compare.
+	// VerdictNoTraffic means that the canary and the baseline could not be compared because one of
+	// them received no traffic.
 	VerdictNoTraffic RolloutReasonCode = "no_traffic"
 )
 
@@ -88,7 +91,8 @@ const (
 	// VerdictCrashes means that the canary crashed too often compared with the baseline.
 	VerdictCrashes RolloutReasonCode = "crashes"
 
-	// VerdictUnhealthy means that the canary had no healthy instances for [RolloutGracePeriod].
+	// VerdictUnhealthy means that the canary had no healthy instances throughout
+	// [RolloutGracePeriod].
 	VerdictUnhealthy RolloutReasonCode = "unhealthy"
 
 	// VerdictAborted means that an operator aborted the rollout. The history records who did so.
@@ -96,8 +100,10 @@ const (
 )
 
 // VerdictSuperseded means that another new version started while the rollout was in progress. The
-// canary is normally rolled back. The rollout is skipped instead if the canary's share is no longer
-// capped and its healthy instances outnumber the baseline's registered instances.
+// canary is normally rolled back.
+//
+// However, the canary is accepted ([RolloutSkipped]) if it has passed the first step and has more
+// healthy instances than the baseline has registered instances.
 const VerdictSuperseded RolloutReasonCode = "superseded"
 
 // RolloutReasonCodes returns a new slice containing all reason codes.

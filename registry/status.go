@@ -99,8 +99,8 @@ func (r Report) Normalize() Report {
 	return r
 }
 
-// Validate returns an [InvalidError] if the normalized report is not valid for the named check or,
-// if check is empty, for the instance itself.
+// Validate returns an [InvalidError] if the report, which must be normalized, is invalid. The check
+// argument names the check that the report is for; it is empty for a report on the instance itself.
 func (r Report) Validate(check string) error {
 	statuses := []Status{Healthy, Unhealthy, Unknown}
 	if check != "" {

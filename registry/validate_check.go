@@ -166,7 +166,7 @@ func (c *Check) validateProbe(prefix string) error {
 
 func (c *Check) validateTimeout(field string) error {
 	if longest := min(c.Interval, Duration(MaxCheckTimeout)); c.Timeout <= 0 || c.Timeout > longest {
-		return invalid(field, "must be positive and at most %v, not %v; the timeout cannot exceed the interval or %v",
+		return invalid(field, "must be positive and at most %v, not %v; the limit is the check interval, capped at %v",
 			longest, c.Timeout, Duration(MaxCheckTimeout))
 	}
 	return nil

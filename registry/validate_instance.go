@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// These constants limit names, strings and checks. Other fields have limits as well; when one is
-// exceeded, the [InvalidError] states the limit.
+// These constants are the limits on names, strings and checks. Other fields have limits that are
+// not exported. If a value exceeds a limit, the [InvalidError] says what the limit is.
 const (
 	MaxNameBytes          = 128   // maximum length of a service name or instance ID
 	MaxOutputBytes        = 4_096 // maximum length of a report's output; see [Report.Normalize]

@@ -151,7 +151,7 @@ func (s *Server) quarantineState() error {
 		case err != nil:
 			return err
 		default:
-			s.config.Logger.Warn("quarantined file after state corruption", "file", name, "moved_to", to)
+			s.config.Logger.Warn("state was corrupted, moved file to quarantine", "file", name, "moved_to", to)
 		}
 	}
 	return nil

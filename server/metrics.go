@@ -35,7 +35,8 @@ func (s *Server) registerMetrics() error {
 
 		metric.Gauge("muster_disk_free_bytes", "Free space on the data directory's file system, in bytes.", nil,
 			func() float64 { return float64(s.disk.Latest().Free) }),
-		metric.Gauge("muster_disk_reserve_bytes", "Free space below which this node rejects writes.", nil,
+		metric.Gauge("muster_disk_reserve_bytes",
+			"Disk space held in reserve, in bytes. This node rejects writes when less than this is free.", nil,
 			func() float64 { return float64(s.disk.Latest().Reserve) }),
 		metric.Gauge("muster_disk_low", "1 if this node is rejecting writes because its disk is nearly full.", nil,
 			func() float64 { return metric.Bool(s.disk.Latest().Low) }),
@@ -45,7 +46,8 @@ func (s *Server) registerMetrics() error {
 		metric.Gauge("muster_state_hash_mismatches",
 			"Number of voters whose state hash differed from this node's at the last comparison.", nil,
 			func() float64 { return float64(s.stateChecker.disagreeing.Load()) }),
-		metric.Gauge("muster_state_corrupted", "1 for an hour after this node's state was found to be corrupted.", nil,
+		metric.Gauge("muster_state_corrupted",
+			"Whether corruption was detected in this node's state within the last hour (1) or not (0).", nil,
 			func() float64 {
 				return metric.Bool(s.machine.Healthy() != nil || time.Since(s.lastCorruption) < corruptionLimit)
 			}),
@@ -65,9 +67,10 @@ func (s *Server) registerMetrics() error {
 			"Number of health check failures that this node asked other nodes to confirm.", nil,
 			s.checker.Confirmations),
 		metric.Gauge("muster_check_isolated",
-			"1 if this node cannot reach several instances that other nodes can.", nil,
+			"1 if this node appears isolated: it cannot reach several instances that other nodes can reach.", nil,
 			func() float64 { return metric.Bool(s.checker.Isolated()) }),
-		metric.Counter("muster_check_status_changes_total", "Number of health check changes committed as leader.", nil,
+		metric.Counter("muster_check_status_changes_total",
+			"Number of health check status changes that this node committed while it was the leader.", nil,
 			s.evaluator.Changes),
 		metric.Counter("muster_check_preserved_total",
 			"Number of health check timeouts ignored because too many checks timed out at once.", nil,
@@ -108,7 +111,8 @@ func (s *Server) registerMetrics() error {
 type writesCollector struct{ server *Server }
 
 var writesDesc = prometheus.NewDesc("muster_writes_available",
-	"Whether writes through this node can succeed (1) or not (0). The reason label holds the error code.",
+	"Whether writes through this node can succeed (1) or not (0). "+
+		"If they cannot, the reason label contains the error code.",
 	[]string{"reason"}, nil)
 
 // Describe implements [prometheus.Collector].
@@ -144,7 +148,7 @@ type servicesCAMetric struct{ dir *auth.NodeDir }
 
 var servicesCAExpiry = prometheus.NewDesc("muster_services_ca_expiry_time_seconds",
 	"Expiry time of the CA that signs service certificates, in seconds since the Unix epoch. "+
-		"The labels hold CA fingerprints.",
+		"The labels contain the fingerprints of the issuing CA and the trusted CAs.",
 	[]string{"issuer", "trusted"}, nil)
 
 func (servicesCAMetric) Describe(out chan<- *prometheus.Desc) { out <- servicesCAExpiry }

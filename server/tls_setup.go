@@ -31,7 +31,8 @@ func (c Config) OpenTLS() (*auth.NodeDir, error) {
 	}
 	if c.DNSAddr != "" && len(c.Public) == 0 {
 		c.Logger.Warn("DNS is enabled, but no service is public",
-			"hint", "DNS queries carry no token; list the services that anyone may read in "+c.nameOf("Public"))
+			"hint", "DNS queries are unauthenticated, so only public services can be resolved; "+
+				"use "+c.nameOf("Public")+" to make a service readable by anyone")
 	}
 
 	dir, err := auth.OpenNodeDir(c.TLSDir, c.Logger)

@@ -105,7 +105,8 @@ func (t Tokens) Load(key, value []byte) (Tokens, error) {
 		return t, err
 	}
 	if token.ID() != string(key) || t.Len() == MaxTokens {
-		return t, fmt.Errorf("%w: token %q has a mismatched ID or exceeds the token limit", codec.ErrCorrupt, key)
+		return t, fmt.Errorf("%w: token %q is stored under the wrong key, or there are too many tokens",
+			codec.ErrCorrupt, key)
 	}
 
 	// Add would copy the list for each record. Appending keeps the order, because the records are

@@ -51,7 +51,7 @@ func isStalled(t api.TryReport) bool { return t.Stalled }
 
 func validateBucket(b api.LatencyBucket) *registry.InvalidError {
 	if b.UpTo <= 0 || b.Count > maxCount {
-		return invalid("", "must have a positive up_to and a count of at most %d", maxCount)
+		return invalid("", "up_to must be positive and count must be at most %d", maxCount)
 	}
 	return nil
 }
@@ -108,7 +108,7 @@ func validateCaller(c api.SeenCaller) *registry.InvalidError {
 	if validAge && (onlyName || onlyAddress) {
 		return nil
 	}
-	return invalid("", "must have either a name or an IP address, and an age of at most %s", api.CallerRetention)
+	return invalid("", "must have either a name or an IP address, and must not be older than %s", api.CallerRetention)
 }
 
 func isIPWithoutZone(address string) bool {

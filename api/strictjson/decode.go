@@ -123,7 +123,7 @@ const omitForDefault = "omit it to use the default"
 // zeroHints has the fields whose zero value stands for a missing field, and tells what to send
 // instead.
 var zeroHints = map[string]string{
-	"id":               "in a registration, omit it to use the default",
+	"id":               "when registering an instance, omit it to use the default ID",
 	"port":             "use a port between 1 and 65535",
 	"weight":           "to stop sending traffic to the instance, put it into maintenance",
 	"deregister_after": "omit it to keep the instance registered after its lease expires",

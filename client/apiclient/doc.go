@@ -10,9 +10,10 @@
 // ready_node.go for calls that cannot be hedged, and watch_probe.go for watches.
 //
 // A client with a session has monotonic reads: it never sees data older than what it has already
-// seen, regardless of the node. The client does not cache responses. The only work that can outlive
-// a call is a pending dial or a try that lost to a faster one. Callers run [KeepEndpointsFresh] to
-// keep the list of nodes up to date.
+// seen, regardless of which node responds. The client does not cache responses.
+//
+// The client does no background work, except that a pending dial or a try that lost to a faster one
+// can outlive its call. To keep the list of nodes up to date, run [KeepEndpointsFresh].
 //
 // Because the public SDK depends on this package, it must not import Raft, bbolt or memberlist.
 package apiclient

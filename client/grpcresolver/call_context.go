@@ -69,9 +69,10 @@ func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
 
-// Instance returns a call option that stores in i the instance picked for the last try. As with
-// [grpc.Peer], read i only after the call has completed. The instance's tags and metadata must not
-// be modified. This option requires the interceptors from this package.
+// Instance returns a call option that records which instance handled the call, and stores it in i.
+// If the call was retried, i holds the instance of the last try. As with [grpc.Peer], read i only
+// after the call has completed. The instance's tags and metadata must not be modified. This option
+// requires the interceptors from this package.
 func Instance(i *registry.Instance) grpc.CallOption { return instanceOption{instance: i} }
 
 type instanceOption struct {

@@ -11,8 +11,9 @@
 //
 // # Guarantees
 //
-//   - By the time the resolver asks its source for the next snapshot, new calls no longer pick
-//     instances that the previous snapshot removed. In-flight calls are not interrupted.
+//   - The resolver applies each snapshot of a service before it requests the next one. Once a
+//     snapshot is applied, new calls no longer go to the instances that it removed. In-flight calls
+//     are not interrupted.
 //   - If the source fails, the last known instances remain in use.
 //   - If most of a service's leases expire at once, each instance remains in use until a connection
 //     to it fails; see package lb.

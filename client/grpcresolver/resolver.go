@@ -74,9 +74,12 @@ func WithBalancer(opts ...lb.Option) Option {
 }
 
 // DialOptions returns the options to pass to [grpc.NewClient]: the resolver from [New], both
-// interceptors, and keepalive settings. Credentials are not included. It returns the same errors as
-// New. Only the keepalive settings affect targets with other schemes. Append your own options after
-// these, because they override any earlier [grpc.WithDefaultServiceConfig].
+// interceptors, and keepalive settings. Credentials are not included. DialOptions returns the same
+// errors as New.
+//
+// Put your own options after the returned ones, which would otherwise override your
+// [grpc.WithDefaultServiceConfig]. For targets with a scheme other than muster, only the keepalive
+// settings have an effect.
 //
 // On Linux, the keepalive settings close a connection if sent data goes unacknowledged for 15
 // seconds. Pings are sent only every 5 minutes, because by default gRPC servers disconnect clients
@@ -115,8 +118,10 @@ func (b *builder) explainDeadline(
 // is invalid, the error matches [lb.ErrInvalid]. The source must stay open until all connections
 // that use it are closed.
 //
-// Connections to instances ignore HTTPS_PROXY. If you use [grpc.WithDisableServiceConfig], use
-// [DialOptions] instead of New; otherwise all calls fail.
+// Connections to instances ignore HTTPS_PROXY.
+//
+// If you use [grpc.WithDisableServiceConfig], use [DialOptions] instead of New; otherwise all calls
+// fail.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: lb.Strategies()[0]}
 	o.counter = source.CallCounter()

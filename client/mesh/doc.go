@@ -4,7 +4,8 @@
 // [Transport] is a [net/http.RoundTripper] that picks an instance using package lb, retries failed
 // requests on other instances, and records traces and metrics. [Handler] records traces and metrics
 // on the server side. [Dialer] opens TCP connections for other protocols. Calls use mTLS when both
-// the source (usually a client.Client) and the instance have an identity.
+// the caller and the instance have an identity. The caller's identity usually comes from a
+// client.Client.
 //
 // The request URL keeps the service name; the instance's address is used only for dialing. As a
 // result, the Host header, the TLS server name, cookies and telemetry are the same for every
@@ -12,9 +13,9 @@
 //
 // # Guarantees
 //
-//   - With the default options, any call that plain net/http would complete against a working
-//     instance receives the same response. The exception is a service whose connections have been
-//     timing out: each of its instances is limited to one call at a time until it accepts a
+//   - With the default options, a call that would succeed with plain net/http receives the same
+//     response through the mesh. There is one exception: if connections to a service have been
+//     timing out, each of its instances is limited to one call at a time until it accepts a
 //     connection.
 //   - A request that may have reached an instance is retried only if its method is idempotent, or
 //     if the caller or the service's policy allows it. By default, it is retried at most once. A
@@ -24,10 +25,10 @@
 //     retried only on the baseline.
 //   - Retries and hedged requests stay within the service's retry budget. Resending a request
 //     because a reused connection was closed does not count against the budget.
-//   - If a retry is not possible or receives no response, the caller receives the last response. An
-//     error is returned only if no try received a response.
-//   - A call counts toward the load of its instance until the response headers arrive. A truncated
-//     response body also counts as a failure of the instance.
+//   - If a call cannot be retried, or the retry receives no response, the caller gets the most
+//     recent response that did arrive. An error is returned only if no try received a response.
+//   - A call counts toward the load of its instance until the response headers arrive. If the
+//     response body is truncated later, that still counts as a failure of the instance.
 //
 // This package does not follow redirects or store cookies; [net/http.Client] does that.
 //

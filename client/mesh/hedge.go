@@ -9,9 +9,9 @@ import (
 )
 
 // Hedging configures hedged requests. If an instance is slow to respond, the request is also sent
-// to another instance, and the first response with a status below 400 wins. A request is hedged
-// only if it is idempotent, has no trailers, and either has an empty body or sets GetBody. Hedged
-// tries count against the retry budget.
+// to another instance, and the first response with a status below 400 wins. Only idempotent
+// requests without trailers are hedged. A request with a body must also set GetBody. Hedged tries
+// count against the retry budget.
 type Hedging struct {
 	// After is how long to wait for a response before starting each additional try.
 	After time.Duration

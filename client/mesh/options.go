@@ -77,18 +77,20 @@ func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// WithOnChange sets a callback for balancer events. Use it instead of [lb.WithOnChange], which
-// would disable the metrics for those events.
+// WithOnChange sets a callback for balancer events. Do not pass [lb.WithOnChange] to [WithBalancer]
+// instead, because that disables the metrics for those events.
 func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChange = f } }
 
 // WithServices sets the function that maps a URL to a service name. If the function returns false,
 // the request is passed to the base transport.
 //
-// By default, a host is treated as a service if it has the form NAME.service.muster, or if it
-// contains no dots (such as payments) and is neither localhost nor an IP address. The port is
-// ignored. As in DNS, TAG.NAME.service.muster selects the instances of NAME that have the tag, so
-// this option is required to call a service whose name contains a dot. The tag is also honored when
-// a custom function returns NAME for such a host.
+// By default, two kinds of hosts are treated as services: NAME.service.muster, and names without
+// dots, such as payments. IP addresses and localhost are never services. The port is ignored.
+//
+// As in DNS, TAG.NAME.service.muster selects the instances of NAME that have the tag. This also
+// works with a custom function, provided that it returns NAME for that host. Because a dot
+// separates the tag from the name, calling a service whose name contains a dot requires a custom
+// function.
 func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
@@ -96,9 +98,9 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 // WithTryTimeout limits how long each try waits for the response headers. Zero means no limit. The
 // default comes from the service's policy; if the policy sets none, there is no limit.
 //
-// The timeout starts once the request body has been sent. Before that, it limits how long the
-// instance may take to accept the connection or the next part of the body. Time spent waiting for
-// the caller to supply the body is limited only by the request context.
+// The wait for the response headers begins once the request body has been sent. The same timeout
+// also applies to each earlier step: connecting to the instance, and writing each part of the body.
+// Time spent waiting for the caller to supply the body is limited only by the request context.
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
 // WithRetries sets the maximum number of retries per call, overriding the service's policy. Zero
@@ -116,9 +118,11 @@ func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
 // safe to send more than once.
 func WithHedging(h Hedging) Option { return func(o *options) { o.hedging = &h } }
 
-// WithBase sets the transport used for hosts that are not services. Connections to instances
-// inherit its settings, except for the proxy, and its per-host limits apply to each instance. For
-// https URLs, the instance's certificate must be valid for the host in the URL, unless
+// WithBase sets the transport used for hosts that are not services. Connections to service
+// instances inherit all settings of base except Proxy. Its per-host limits apply to each instance
+// separately.
+//
+// For https URLs, the instance's certificate must be valid for the host in the URL, unless
 // base.TLSClientConfig sets ServerName.
 //
 // Configure HTTP/2 through base.HTTP2. Settings made through golang.org/x/net/http2 cannot be

@@ -9,8 +9,11 @@ import (
 )
 
 // Budget is a retry budget. It limits retries and hedged requests so that they do not overload a
-// service that is already struggling. Within a 10-second window, the budget allows Share retries
-// per call, plus Floor retries per second.
+// service that is already struggling.
+//
+// The budget is measured over a 10-second window. It is the sum of a fraction of the calls (Share)
+// and a fixed rate (Floor). With the defaults, retries may add 20% to the number of calls, plus one
+// retry per second.
 type Budget struct {
 	Share float64 // retries allowed per call; defaults to 0.2, and a negative value means 0
 	Floor float64 // additional retries allowed per second; defaults to 1, and a negative value means 0

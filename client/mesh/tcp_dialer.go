@@ -21,10 +21,10 @@ import (
 )
 
 // Dialer opens TCP connections to services by name. Use it for databases, WebSockets and any other
-// traffic that does not go through a [Transport]. It picks the instance to which it has the fewest
-// open connections, and uses circuit breakers to avoid unreachable instances. If the service's
-// policy has a traffic split, the split applies to connections. A Dialer is safe for concurrent
-// use.
+// traffic that does not go through a [Transport]. It picks the instance with the fewest open
+// connections from this dialer, and uses circuit breakers to avoid unreachable instances. If the
+// service's policy has a traffic split, the split applies to connections. A Dialer is safe for
+// concurrent use.
 type Dialer struct {
 	// Base is the underlying dialer. It must not be modified after the first dial.
 	Base net.Dialer
@@ -36,8 +36,8 @@ type Dialer struct {
 
 // NewDialer returns a dialer that discovers instances through source, which is usually a
 // client.Client. The options configure the load balancer, for example to prefer a zone. If an
-// option is invalid, the error matches [lb.ErrInvalid]. The dialer starts watching a service the
-// first time it is dialed.
+// option is invalid, the error matches [lb.ErrInvalid]. The dialer starts watching a service on the
+// first dial to that service.
 func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	opts = append([]lb.Option{lb.WithBreaker(breaker.DefaultConfig())}, opts...)
 	b, err := lb.New("least-connections", source, opts...)
@@ -47,10 +47,10 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	return &Dialer{source: source, balancer: b, counter: source.CallCounter()}, nil
 }
 
-// DialContext connects to address, which is a host with an optional port. Hosts are recognized as
-// services by the default rules described at [WithServices]. For a service, the port is ignored,
-// because the registry supplies the port of each instance. Other hosts and non-TCP networks are
-// dialed directly, as by [net.Dialer].
+// DialContext connects to address, which is a host with an optional port. The default rules
+// described in [WithServices] determine whether the host names a service. For a service, the port
+// is ignored, because the registry supplies the port of each instance. Other hosts and non-TCP
+// networks are dialed directly, as by [net.Dialer].
 //
 // If an instance is unreachable, DialContext tries the remaining instances. If a dial is slow, it
 // starts the next one in parallel. It returns the same errors as [Transport.RoundTrip].

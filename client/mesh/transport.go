@@ -25,7 +25,7 @@ var (
 )
 
 // TryError is returned when a call fails after trying at least one instance. It describes the last
-// try whose request was sent, if there was one.
+// try that sent the request or, if the request was never sent, a try that failed before sending it.
 type TryError struct {
 	Service  string
 	Instance string // instance ID
@@ -90,8 +90,8 @@ func NewTransport(source lb.Source, opts ...Option) *Transport {
 	return t
 }
 
-// New returns a transport that discovers instances through source, which is usually a
-// client.Client. The transport starts watching a service the first time it is called.
+// New returns a transport that looks up service instances in the given source, which is usually a
+// client.Client. The transport starts watching a service on the first request to that service.
 func New(source lb.Source, opts ...Option) (*Transport, error) {
 	o := newOptions(opts)
 	if err := o.validate(); err != nil {
@@ -123,11 +123,12 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	return t, nil
 }
 
-// RoundTrip implements [http.RoundTripper]. If the call fails after an instance was tried, the
-// error is a [*TryError]. Any other error means that nothing was sent, and is [ErrClosed],
-// [ErrRefused], or an error from package lb or registry. A response with an error status is not
-// treated as an error. If the source's cache may be stale, the error also explains why; see
-// [lb.AddCacheError].
+// RoundTrip implements [http.RoundTripper]. A response with an error status is not treated as an
+// error.
+//
+// If the call fails after an instance was tried, the error is a [*TryError]. Otherwise nothing was
+// sent, and the error is [ErrClosed], [ErrRefused], or an error from package lb or registry. If the
+// cached instances may be stale, the error also explains why; see [lb.AddCacheError].
 //
 // RoundTrip returns as soon as the request context is done, even if it is still reading the request
 // body. In that case it closes the body, as documented for [http.Request]. Over HTTP/1, this

@@ -1,5 +1,5 @@
-// Package audit logs changes to tokens, access rules and cluster membership, regardless of the
-// configured log level.
+// Package audit logs changes to tokens, access rules and cluster membership. These records are
+// always written, regardless of the configured log level.
 package audit
 
 import (

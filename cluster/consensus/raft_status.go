@@ -67,7 +67,7 @@ func (n *Node) Problem() error {
 		return err
 	}
 	if n.slowDisk.Load() {
-		return fmt.Errorf("disk writes take longer than %s, too slow for this node to vote in time; "+
+		return fmt.Errorf("disk writes are taking longer than %s, so this node cannot vote in time during elections; "+
 			"use a faster disk or increase the raft-multiplier setting", n.Scaled(slowSync))
 	}
 	return nil

@@ -191,7 +191,7 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 		return fmt.Errorf("%w; check that both nodes use the same gossip.keys", err)
 	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp", "tls:"}, mentions):
 		return fmt.Errorf("%w; check that this is a node's gossip address, "+
-			"and that either both nodes or neither have the tls-dir setting", err)
+			"and that tls-dir is set on both nodes or on neither", err)
 	}
 	return err
 }

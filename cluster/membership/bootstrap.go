@@ -87,13 +87,14 @@ func missingVoters(expected int, voters, nodes []peer.Info) error {
 	slices.Sort(names)
 
 	reasons := []string{fmt.Sprintf(
-		"found %d of %d expected voters (%s); start the others with bootstrap-expect set to %d "+
-			"and join set to the gossip address of one of these nodes",
+		"found %d of %d expected voters (%s); start the others with bootstrap-expect set to %d, "+
+			"and point their join setting at the gossip address of one of the listed nodes",
 		len(voters), expected, strings.Join(names, ", "), expected)}
 	for _, n := range nodes {
 		if canFormCluster(n) && n.BootstrapExpect != expected {
 			reasons = append(reasons, fmt.Sprintf(
-				"node %q has bootstrap-expect set to %d, but all initial voters must use the same value (%d here)",
+				"node %q has bootstrap-expect set to %d, but this node has %d; "+
+					"all initial voters must use the same value",
 				n.Name, n.BootstrapExpect, expected))
 		}
 	}
@@ -218,7 +219,7 @@ func (m *Manager) InitCluster(ctx context.Context, force bool) (formed api.InitC
 	first := waiting[0]
 	formed, err = callInit.Call(ctx, m.peers, first.RaftID, force)
 	if err != nil && first.RaftID != m.RaftID() {
-		err = fault.Conflictf("ask node %q at %s to bootstrap the cluster: %w", first.Name, first.PeerAddr, err)
+		err = fault.Conflictf("bootstrap via node %q at %s failed: %w", first.Name, first.PeerAddr, err)
 	}
 	return formed, err
 }

@@ -67,8 +67,8 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	case vote != nil:
 		first := vote.Voters[0]
 		return waitingError{fmt.Errorf(
-			"this node agreed to bootstrap cluster %s and is waiting for node %q at %s to finish; restart that node, "+
-				"or, if it is permanently lost, empty the data directories of all initial voters",
+			"this node agreed to bootstrap cluster %s and is waiting for node %q at %s to complete the bootstrap; "+
+				"restart that node; if it is permanently lost, empty the data directories of all initial voters",
 			vote.ClusterID, first.Name, first.PeerAddr)}
 	case len(members) > 0:
 		return m.joinVia(ctx, members)
@@ -80,12 +80,12 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	case m.config.Rejoin.ClusterID != "":
 		return waitingError{fmt.Errorf(
 			"this node can only rejoin its previous cluster %s, but found none of its members; "+
-				"start the other nodes, or, if that cluster is permanently lost, empty this node's data directory",
+				"start the other nodes, or empty this node's data directory if that cluster is permanently lost",
 			m.config.Rejoin.ClusterID)}
 	default:
 		return waitingError{errors.New(
-			"no existing cluster found, and bootstrap-expect is not set; start the nodes at the join addresses, " +
-				"or bootstrap a new cluster from all waiting nodes with 'muster cluster init'")}
+			"no existing cluster found, and bootstrap-expect is not set; start the nodes listed in the join setting, " +
+				"or run 'muster cluster init' to form a new cluster from all waiting nodes")}
 	}
 }
 

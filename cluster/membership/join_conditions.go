@@ -24,8 +24,8 @@ func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 	for _, n := range members[1:] {
 		if n.ClusterID != members[0].ClusterID {
 			return fmt.Errorf("the join addresses lead to two different clusters, %s (node %q) and %s (node %q); "+
-				"list the nodes of only one cluster, "+
-				"and after 'muster recover', stop any node that still has the old cluster's data",
+				"all join addresses must belong to the same cluster; "+
+				"if you ran 'muster recover', stop any node that still has the old cluster's data",
 				members[0].ClusterID, members[0].Name, n.ClusterID, n.Name)
 		}
 	}
@@ -87,7 +87,7 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		len(node.PeerAddr) > memberlist.MetaMaxSize
 	malformed := node.Name == "" || peer.ParseMember(node.RaftAddress()) != node
 	if tooLong || malformed {
-		return errors.New("node name, Raft ID or address is missing, too long, or contains / or @")
+		return errors.New("invalid node name, Raft ID or address: value is empty, is too long, or contains '/' or '@'")
 	}
 
 	for _, other := range m.leaderView() {
@@ -97,7 +97,7 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		sameName := other.Name == node.Name || other.CurrentName() == node.Name
 		if sameName && other.FailingFor < replaceAfter {
 			return fmt.Errorf("the name %q is in use by a live node (%s); set a different node-id, "+
-				"or, to replace that node, wait until it has been unreachable for %s",
+				"or wait until that node has been unreachable for %s if you want to replace it",
 				node.Name, other.RaftID, replaceAfter)
 		}
 	}

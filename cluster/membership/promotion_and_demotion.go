@@ -72,9 +72,10 @@ func (m *Manager) logChange(c change, err error) {
 		audit.Log(log, slog.LevelInfo, err, "promoted node to voter")
 	case c.command == raft.DemoteVoter:
 		audit.Log(log, slog.LevelWarn, err, "demoted unreachable node to non-voter",
-			"hint", "it will be promoted again when it returns; if it will not, remove it with 'muster cluster remove'")
+			"hint", "the node will be promoted again when it returns; "+
+				"if it is permanently lost, remove it with 'muster cluster remove'")
 	case c.command == raft.RemoveServer:
-		audit.Log(log, slog.LevelInfo, err, "removed unreachable non-voter replaced by a node with the same name")
+		audit.Log(log, slog.LevelInfo, err, "removed unreachable non-voter because a new node took over its name")
 	default:
 		audit.Log(log, slog.LevelInfo, err, "updated node address, name or command version",
 			"raft_address", c.member.RaftAddress())

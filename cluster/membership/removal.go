@@ -121,7 +121,7 @@ func (m *Manager) watchRemoval(ctx context.Context) {
 
 		if refusal := m.peers.RefusedAsCopy(); refusal != nil {
 			m.setRemoved(ctx, fmt.Sprintf(
-				"%s. If this node is the copy, stop it, or run 'muster recover' to turn it into a separate cluster. "+
+				"%s. If this node is the copy, stop it; 'muster recover' can then turn it into a separate cluster. "+
 					"If it is the original, stop the other process and restart this one",
 				refusal))
 		} else if shouldAsk && m.askRemoved(ctx) {

@@ -50,9 +50,10 @@ const seenClusterAdvice = "To join that cluster, add one of its running nodes to
 
 // describeSeen says why this node waits after it has seen clusters.
 func (id *Identity) describeSeen(ids []string) error {
-	found := "None of its members responds at the join addresses"
+	found := "No member of that cluster is responding at the join addresses"
 	if last := id.lastSeen.Load(); last != nil && time.Since(last.at) < recentContact {
-		found = fmt.Sprintf("One of its members is running on %s, but none responds at the join addresses. "+
+		found = fmt.Sprintf("A member of that cluster is running on %s, "+
+			"but no member is responding at the join addresses. "+
 			"This node may be reusing the address of a former member", last.host)
 	}
 	return fmt.Errorf("this node previously saw cluster %s and will not bootstrap a second one. %s. %s",

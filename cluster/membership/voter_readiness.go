@@ -57,7 +57,8 @@ func (m *Manager) VoteError() error {
 		return nil
 	}
 	return fmt.Errorf("%w: this node is serving requests but is not a voter yet, so do not stop another node; "+
-		"it will be promoted once it is healthy and every voter either responds or has been unreachable for %s",
+		"this node will be promoted once it is healthy and all voters are responding "+
+		"(voters that have been unreachable for %s are ignored)",
 		fault.ErrNotReady, replaceAfter)
 }
 

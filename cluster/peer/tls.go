@@ -98,7 +98,7 @@ func (p *Port) acceptTLS(raw net.Conn) net.Conn {
 	_, isNetworkError := errors.AsType[*net.OpError](err)
 	disconnected := isNetworkError || errors.Is(err, io.EOF)
 	if !disconnected && ctx.Err() == nil {
-		p.refusals.Warn("rejected peer connection without a valid node certificate for this cluster",
+		p.refusals.Warn("rejected peer connection: no valid node certificate for this cluster",
 			"from", raw.RemoteAddr(), "error", err)
 	}
 	return nil

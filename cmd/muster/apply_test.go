@@ -88,7 +88,7 @@ func TestApplyPrunesOnlyItsOwnInstances(t *testing.T) {
 	const other = "owner: other\ninstances: [{service: redis, id: b, address: 127.0.0.1, port: 2}]\n"
 	wantNoWrite(t, addr, "", func() {
 		applyText(t, addr, empty, "").wantOutput("--prune would deregister it", "0 changes")
-		applyText(t, addr, other, "--prune").wantError(exitConflict, "by file:databases", "both owners with --prune")
+		applyText(t, addr, other, "--prune").wantError(exitConflict, "by file:databases", "together with --prune")
 	})
 	applyText(t, addr, empty+"---\n"+other, "--prune").wantOutput("moved from file:databases", "2 changes")
 	applyText(t, addr, strings.Replace(other, "port: 2", "port: 3", 1), "").wantOutput("port: 2 -> 3")

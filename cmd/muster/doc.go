@@ -1,5 +1,5 @@
-// Muster runs registry nodes (server, dev) and is the command-line client for a cluster (register,
-// discover and other commands).
+// Muster is both the registry server and its command-line client. The server and dev commands run
+// nodes, while commands such as register and discover talk to a running cluster.
 //
 // The command tree is defined in main.go. Each command group in the help output is implemented by
 // its own package, and package cli contains the code that all commands share.

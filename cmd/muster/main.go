@@ -51,16 +51,18 @@ func untilSignal(ctx context.Context) context.Context {
 
 // The help of muster itself begins with the introduction, and ends with the common rules.
 const (
-	introduction = `Muster lets services find and call each other while their instances start, stop and fail. It is a
+	introduction = `Muster lets services find and call each other, even as their instances start, stop and fail. It is a
 service registry and a service mesh, with canary releases and mutual TLS, in a single binary.
 
 To try it out, run 'muster demo', which starts a local cluster with sample services and a dashboard.
 To start an empty cluster for your own services, run 'muster dev'.`
 
-	commonRules = `Settings can also be provided through environment variables (MUSTER_HTTP_ADDR for --http-addr) or a
-YAML file (--config). The settings are the global flags and the flags of server, proxy, run and sync, except for
---check, --dry-run and --remove. All other flags are accepted only on the command line. Flags override environment
-variables, which override the file. An empty value is a usage error, but an empty variable is treated as unset.
+	commonRules = `The global flags and the flags of server, proxy, run and sync can also be set through environment
+variables (MUSTER_HTTP_ADDR for --http-addr) or in a YAML file (--config). The exceptions are --check, --dry-run and
+--remove, which are accepted only on the command line, like the flags of all other commands.
+
+The command line overrides environment variables, which override the file. An empty environment variable is treated as
+unset. Anywhere else, an empty value is a usage error.
 
 Commands try the --addr addresses in order and skip nodes that do not respond. Long-running commands such as proxy,
 run, sync and watch try them in random order to spread the load across the nodes.

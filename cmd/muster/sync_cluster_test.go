@@ -67,7 +67,7 @@ func TestDryRunTellsWhichServicesCouldFailOver(t *testing.T) {
 			"both is served locally and can fail over to 1 instance in west",
 			"here is served locally but cannot fail over",
 			"there has no healthy local instances and is served by 1 instance in west",
-			"typo has no healthy local instances and none to copy")
+			"typo has no healthy instances locally or in west")
 	})
 }
 
@@ -85,7 +85,7 @@ func TestCommandsShowAFailover(t *testing.T) {
 	run(t, east, "why --since 1h").wantOutput("1 failover", "web failed over and is served from west")
 
 	copyID := registrar.CopyID("cluster:west", "cluster:west", "a")
-	wantHints(run(t, east, "maintenance web "+copyID+" on"), "is a copy from west")
+	wantHints(run(t, east, "maintenance web "+copyID+" on"), "was copied from site west")
 
 	sync.stop(exitOK)
 	run(t, east, "sync cluster west --remove").wantOutput("1 change")

@@ -1,5 +1,5 @@
-// Command payments is the service that the shop example calls by name. You can start and stop any
-// number of instances without causing failed calls.
+// Command payments is an example service. The shop example calls it by name. You can start and stop
+// any number of instances without causing failed calls.
 //
 //	make build && bin/muster dev            # a registry
 //	go run ./examples/payments              # in a second terminal, or in several

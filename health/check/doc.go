@@ -13,10 +13,11 @@
 //   - An instance that refuses connections or does not respond is marked unhealthy only if a second
 //     node cannot reach it either. A node that loses network connectivity therefore cannot remove
 //     instances from discovery.
-//   - Timeouts remove at most one fifth of a service's instances per zone per minute. This limit
-//     does not apply if a third of the service's instances have responded since the timeouts began.
-//   - An instance that fails several times within a few minutes must keep passing its checks for a
-//     hold period before it returns to discovery.
+//   - In each zone, at most one fifth of a service's instances are removed per minute because of
+//     timeouts. This limit is lifted once a third of the service's instances have responded since
+//     the timeouts began.
+//   - An instance that fails several times within a few minutes must keep passing its checks for
+//     some time before it becomes discoverable again.
 //
 // A node repeats its report after every run until the registry reflects the new status. Lost
 // reports are therefore harmless, and a new leader does not need any state from its predecessor.

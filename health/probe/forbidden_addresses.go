@@ -83,12 +83,12 @@ func (g *Guard) forbids(a netip.Addr) string {
 	case contains(g.Allow, a):
 		return ""
 	case a.IsLinkLocalUnicast():
-		return "the address is link-local; add it to the check-allow setting to allow it"
+		return "the address is link-local; to allow it, add it to the check-allow setting"
 	case ipaddr.IsMetadataService(a):
-		return "the address belongs to a cloud metadata service; add it to the check-allow setting to allow it"
+		return "the address belongs to a cloud metadata service; to allow it, add it to the check-allow setting"
 	case a.IsLoopback() && !g.Loopback:
 		return "loopback addresses are blocked because this node listens on a non-loopback address; " +
-			"add the address to the check-allow setting to allow it"
+			"to allow this address, add it to the check-allow setting"
 	default:
 		return ""
 	}

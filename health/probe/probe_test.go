@@ -117,7 +117,7 @@ func TestForbiddenAddressIsNeverDialed(t *testing.T) {
 		}
 		expect(t, p, target(t, "169.254.169.254:80", registry.Check{Type: registry.CheckHTTP}), probe.Forbidden,
 			"health checks to 169.254.169.254:80 are forbidden: the address is link-local; "+
-				"add it to the check-allow setting to allow it")
+				"to allow it, add it to the check-allow setting")
 	}
 	if n := dialed.Load(); n > 0 {
 		t.Errorf("%d connections; want none", n)

@@ -202,8 +202,8 @@ func TestRefusalsNameWhatIsMissing(t *testing.T) {
 		for fields, text := range map[string]string{
 			badHost: "Host header",
 
-			`"Check": {"Args": ["/bin/true"], "Interval": "1s"}`:          "script or Docker checks",
-			`"Check": {"UDP": "localhost:53", "Interval": "1s"}`:          "support UDP",
+			`"Check": {"Args": ["/bin/true"], "Interval": "1s"}`:          "script and Docker checks",
+			`"Check": {"UDP": "localhost:53", "Interval": "1s"}`:          "UDP, H2PING",
 			`"Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}`:           "other machines",
 			`"Check": {"HTTP": "http://u:p@localhost", "Interval": "1s"}`: "without a password",
 			`"Connect": {"SidecarService": {}}`:                           "Connect",

@@ -58,17 +58,17 @@ func (r *checkRequest) isProbe() bool {
 	return r.HTTP != "" || r.TCP != "" || r.GRPC != ""
 }
 
-// missingFeature names what the check needs and Muster does not have, or is "".
+// missingFeature returns a message if the check uses an unsupported feature, and "" otherwise.
 func (r *checkRequest) missingFeature() string {
 	switch {
 	case len(r.Args)+len(r.ScriptArgs) > 0, r.Script != "", r.DockerContainerID != "":
-		return "script or Docker checks; run the script yourself and report its result to a TTL check"
+		return "script and Docker checks are not supported; run the script yourself and report to a TTL check"
 	case r.UDP != "", r.H2PING != "", r.OSService != "", r.AliasNode != "", r.AliasService != "":
-		return "UDP, H2PING, OSService or alias checks; use an HTTP, TCP, gRPC or TTL check"
+		return "UDP, H2PING, OSService and alias checks are not supported; use an HTTP, TCP, gRPC or TTL check"
 	case r.TCPUseTLS:
-		return "TCP checks with TLS; remove TCPUseTLS, or use an HTTP check"
+		return "TCP checks with TLS are not supported; remove TCPUseTLS, or use an HTTP check"
 	case r.Body != "":
-		return "HTTP checks with a body; remove Body"
+		return "HTTP checks with a body are not supported; remove Body"
 	default:
 		return ""
 	}
@@ -92,7 +92,7 @@ func (r *checkRequest) check(from *call, id string, i *registry.Instance, host n
 	isProbe := r.isProbe()
 	switch {
 	case missing != "":
-		return c, badRequest("Invalid check: Muster does not support %s", missing)
+		return c, badRequest("Invalid check: %s", missing)
 	case !known:
 		return c, badRequest("Invalid check: status must be passing, warning or critical, not %.100q", r.Status)
 	case r.Interval > 0 && r.TTL > 0:

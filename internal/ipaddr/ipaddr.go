@@ -1,5 +1,5 @@
-// Package ipaddr classifies IP addresses by where a connection to them would end up. It is intended
-// for code that dials untrusted addresses.
+// Package ipaddr classifies IP addresses by the destination that a connection would actually reach.
+// It is intended for code that dials untrusted addresses.
 package ipaddr
 
 import (

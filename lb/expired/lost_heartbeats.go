@@ -107,7 +107,7 @@ func (k *Keeper) log(kept, healthy int) {
 			"hint", "the instances may be healthy but their heartbeats are not reaching the registry",
 			"service", k.Service, "kept", kept, "healthy", healthy)
 	default:
-		k.Logger.Info("resumed routing to healthy instances only",
+		k.Logger.Info("no longer keeping expired instances in rotation",
 			"service", k.Service, "healthy", healthy)
 	}
 }

@@ -173,8 +173,8 @@ func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 		return fmt.Errorf("%w; resume the watch on any node and acknowledge using the new watch ID", err)
 	}
 	if index > w.sent {
-		return fmt.Errorf("%w: watch has only been sent events up to index %d, so index %d cannot be acknowledged",
-			fault.ErrConflict, w.sent, index)
+		return fmt.Errorf("%w: cannot acknowledge index %d: the last index sent on this watch is %d",
+			fault.ErrConflict, index, w.sent)
 	}
 	if index > w.acknowledged {
 		w.acknowledged = index

@@ -1,9 +1,11 @@
 // Package drain determines when clients have stopped using a deregistered instance.
 //
-// A client takes part in drains by opening an acknowledging watch and reporting, when asked, the
-// last index it has applied. Each node tracks the [Watchers] connected to it. The node that
-// received the deregistration polls all nodes until every client has acknowledged the
-// deregistration's index or the drain times out.
+// To take part in drains, a client opens a watch with acknowledgements enabled. When its node asks,
+// the client acknowledges the last index that it has applied. Each node tracks these watches in
+// [Watchers].
+//
+// The node that received the deregistration polls all nodes until every client has acknowledged the
+// deregistration or the drain times out.
 //
 // This package is part of the Muster server. It is not a stable API.
 package drain

@@ -1,9 +1,9 @@
 // Package incident detects periods during which calls to a service are failing, and records them in
 // the history.
 //
-// Only the leader writes records, but every node follows the cluster's request counters with a
-// [calls.Reader]. A new leader therefore already has the statistics for an ongoing incident, even
-// though the Raft log contains only the start of that incident.
+// Only the leader records incidents, but every node tracks the cluster's request counters with a
+// [calls.Reader]. If the leader changes during an incident, the new leader therefore already has
+// the statistics, even though the Raft log records only that the incident started.
 //
 //   - detector.go runs the detection loop and proposes records on the leader.
 //   - tracker.go decides when an incident begins and ends for a single service.

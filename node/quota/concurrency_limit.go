@@ -61,13 +61,13 @@ func (l *ConcurrencyLimit) Do(
 	}
 	if !acquire(ctx, own.Weighted, n, deadline) {
 		return l.refusal(ctx, api.ErrRateLimited, maxWait,
-			"other requests from this client; send fewer concurrent requests")
+			"this client has too many requests in progress; send fewer concurrent requests")
 	}
 	defer own.Release(n)
 
 	if !acquire(ctx, l.all, n, deadline) {
 		return l.refusal(ctx, fault.ErrOverloaded, maxWait,
-			"requests from other clients; retry later or try another node")
+			"this node is busy serving other clients; retry later or try another node")
 	}
 	defer l.all.Release(n)
 	return work()
@@ -85,12 +85,12 @@ func acquire(ctx context.Context, s *semaphore.Weighted, n int64, deadline time.
 	return s.Acquire(ctx, n) == nil
 }
 
-func (l *ConcurrencyLimit) refusal(ctx context.Context, kind error, waited time.Duration, behind string) error {
+func (l *ConcurrencyLimit) refusal(ctx context.Context, kind error, waited time.Duration, reason string) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	l.refusals.Add(1)
-	return fmt.Errorf("%w (limit %s): request was queued for %s behind %s", kind, l.Name, waited, behind)
+	return fmt.Errorf("%w (limit %s): request timed out after %s in the queue: %s", kind, l.Name, waited, reason)
 }
 
 func (l *ConcurrencyLimit) join(c Client) *clientQueue {

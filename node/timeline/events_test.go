@@ -252,10 +252,10 @@ func TestRollingRestartIsOneEvent(t *testing.T) {
 
 func TestCrashes(t *testing.T) {
 	wantStory(t, `
-		00:00 crash | p 1: p1 crashed with SIGKILL, and was back after 2 seconds
+		00:00 crash | p 1: p1 crashed with SIGKILL, and recovered after 2 seconds
 		10:03 crash | p 1: p2 crashed with SIGKILL, 21 times in 4 minutes
 		14:24 unhealthy | q 1: q1 stopped sending heartbeats
-		14:25 unhealthy | r 1: r1 stopped sending heartbeats, and was back after 1 second
+		14:25 unhealthy | r 1: r1 stopped sending heartbeats, and recovered after 1 second
 		24:27 crash | q 1: q1 restarted without a clean deregistration
 		24:29 crash | p 1: p3 restarted without a clean deregistration
 		24 crashes and 2 health failures`,
@@ -336,9 +336,9 @@ func TestPeriodWithinACrashLoopHasIt(t *testing.T) {
 
 func TestCrashThatACheckNoticesFirst(t *testing.T) {
 	wantStory(t, `
-		00:00 crash | p 1: p1 failed a health check (http), and was back after 2 seconds
+		00:00 crash | p 1: p1 failed a health check (http), and recovered after 2 seconds
 		00:03 unhealthy | q 1: q1 failed a health check (http), and stopped sending heartbeats
-		00:05 unhealthy | p 1: p2 failed a health check (tcp), and was back after 2 seconds
+		00:05 unhealthy | p 1: p2 failed a health check (tcp), and recovered after 2 seconds
 		1 crash and 2 health failures`,
 		func(s *script) {
 			s.check("p1", registry.Unhealthy)

@@ -31,7 +31,7 @@ func transitionMessage(t *history.Transition) string {
 }
 
 // message returns, for example, "payments 2.4 started on 3 machines", or "payments 2.3: p2 crashed
-// with SIGKILL, and was back after 3 seconds".
+// with SIGKILL, and recovered after 3 seconds".
 func (g *group) message() string {
 	subject := subjectOf(g.service, g.version)
 	ids := distinct(g.main, idOf)
@@ -183,7 +183,7 @@ func (g *group) outcome(instances int) string {
 	case back < instances:
 		return fmt.Sprintf("%d came back", back)
 	case sumOf(g.main, occurrences) == 1:
-		return "was back after " + formatDuration(g.duration())
+		return "recovered after " + formatDuration(g.duration())
 	default:
 		return "came back"
 	}

@@ -52,7 +52,7 @@ func RolloutReason(r registry.RolloutReason) string {
 	case registry.VerdictBaselineUnhealthy:
 		return fmt.Sprintf("the baseline had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictBaselineFailing:
-		return fmt.Sprintf("most calls to the baseline failed for %s, while most calls to the canary succeeded",
+		return fmt.Sprintf("over a period of %s, most baseline calls failed, but most canary calls did not",
 			registry.RolloutGracePeriod)
 	case registry.VerdictNoTraffic:
 		if canary.Calls+baseline.Calls == 0 {
@@ -61,7 +61,7 @@ func RolloutReason(r registry.RolloutReason) string {
 		return fmt.Sprintf("not enough traffic: %d successful calls to the canary, %d calls to the baseline",
 			canary.Successful, baseline.Calls)
 	case registry.VerdictSuperseded:
-		return fmt.Sprintf("superseded by version %s before a verdict was reached", r.SupersededBy)
+		return fmt.Sprintf("superseded by version %s before the comparison finished", r.SupersededBy)
 
 	case registry.VerdictFailures:
 		what := "failed"

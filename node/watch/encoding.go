@@ -103,8 +103,8 @@ func preservationOf(s *catalog.Service) *api.Preservation {
 	for i := range s.Instances() {
 		for _, c := range i.Checks {
 			if c.Preserved && i.Preserved() {
-				return &api.Preservation{Reason: fmt.Sprintf("%d of %d discoverable instances are being preserved "+
-					"despite failing checks (for example %s: %q)",
+				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances are being kept in discovery "+
+					"even though their checks are failing (for example, %s: %q)",
 					s.Preserved(), s.Healthy(), i.ID, c.Explanation())}
 			}
 		}

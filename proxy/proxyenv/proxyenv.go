@@ -1,5 +1,5 @@
-// Package proxyenv manages environment variables such as http_proxy, so that an application sends
-// its traffic through the proxy while the proxy avoids routing through itself.
+// Package proxyenv manages environment variables such as http_proxy. It ensures that an application
+// sends its traffic through the proxy, and that the proxy does not send traffic to itself.
 package proxyenv
 
 import (

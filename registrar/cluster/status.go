@@ -74,9 +74,9 @@ func (l *statusLog) logChange(before State, s Status) {
 	case s.State == CanFailOver:
 		log.Info("service is served locally and can fail over")
 	case s.State == NoFallback:
-		log.Warn("service cannot fail over: no instances to copy from the remote site")
+		log.Warn("service cannot fail over: no instances are available at the remote site")
 	case s.State == Refused:
-		log.Warn("service cannot fail over: the sync refused all remote instances")
+		log.Warn("service cannot fail over: the sync refused to copy any of its remote instances")
 	case s.State == Down:
 		log.Warn("service has no healthy instances at either site")
 	}

@@ -1,5 +1,5 @@
-// Package consul is a source for package registrar that lists the instances in a Consul datacenter.
-// It uses Consul's HTTP API and never writes to Consul.
+// Package consul lists the instances in a Consul datacenter so that package registrar can copy them
+// into Muster. It uses Consul's HTTP API and never writes to Consul.
 //
 // When a token is not permitted to read something, Consul filters the results instead of rejecting
 // the request, so a revoked permission looks like an empty catalog (Consul issue 12328). Listing
@@ -37,8 +37,8 @@ const (
 	parallelReads = 8
 )
 
-var errPermission = errors.New("the from-token-file setting must point to a token with " +
-	"service:read on the consul service and on every copied service, and node:read on all nodes")
+var errPermission = errors.New("the token in from-token-file must have node:read on all nodes, " +
+	`and service:read on both the "consul" service and the services to copy`)
 
 // Datacenter is a [remote.Registry].
 type Datacenter struct {
@@ -137,7 +137,8 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 		// At the end of a move, Consul's address may lead to Muster. The list would then lack all
 		// copies, and they would be deregistered.
 		if i.owner() == d.Owner {
-			return nil, fmt.Errorf("source is a Muster cluster, not Consul: it lists the copies owned by %s", d.Owner)
+			return nil, fmt.Errorf("the Consul address points to a Muster cluster, not Consul: "+
+				"it returned instances that this sync (%s) registered", d.Owner)
 		}
 		if i.isApplication() && !i.mayFormLoop() {
 			entries = append(entries, i.entry(d.Owner))

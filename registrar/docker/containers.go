@@ -1,9 +1,11 @@
-// Package docker is a source for package registrar that lists the Docker or Podman containers with
-// a muster.service label.
+// Package docker lists the Docker or Podman containers that have a muster.service label, so that
+// package registrar can register them.
 //
-// The engine's container list determines which containers are running. Finding their ports and
-// health requires inspecting each one, which is more expensive. Events only trigger an earlier list
-// or inspection, because engines can drop events and Podman emits none when a container starts to
+// The package polls the engine's container list to learn which containers are running. Finding
+// their ports and health requires inspecting each one, which is more expensive.
+//
+// Engine events only make the next poll or inspection happen sooner. They are not reliable enough
+// to replace polling: engines can drop events, and Podman emits none when a container starts to
 // shut down.
 package docker
 

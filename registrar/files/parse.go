@@ -55,7 +55,7 @@ func (s *Set) Add(name string, text []byte) error {
 		err := decoder.Decode(&document)
 		switch {
 		case errors.Is(err, io.EOF) && empty: // The command that should have written the file may have failed.
-			return fmt.Errorf("%s is empty: expected an owner and either instances or policies", name)
+			return fmt.Errorf("%s is empty: expected an owner, plus instances, policies or both", name)
 		case errors.Is(err, io.EOF):
 			return errors.Join(p.errs...)
 		case err != nil:
@@ -98,7 +98,7 @@ func (p *parser) document(n *yaml.Node) {
 	if !instances.IsZero() {
 		p.set.owners[owner] = entries
 	} else if policies.IsZero() {
-		p.check(n, errors.New("either instances or policies is required; use 'instances: []' to declare no instances"))
+		p.check(n, errors.New("instances or policies are required; use 'instances: []' to declare no instances"))
 	}
 
 	keysAndValues := p.content(&policies, yaml.MappingNode, "policies must be a map keyed by service name")

@@ -1,6 +1,6 @@
-// Package kubernetes is a source for package registrar that lists the Pods behind Services with a
-// muster.service label. It only needs to read EndpointSlices, because Kubernetes copies a Service's
-// labels onto them.
+// Package kubernetes lists the Pods behind Services that have a muster.service label, so that
+// package registrar can register them. It only needs to read EndpointSlices, because Kubernetes
+// copies a Service's labels onto them.
 package kubernetes
 
 import (

@@ -122,7 +122,7 @@ func (r *ReadinessReporter) reportStarted() {
 	r.isStarted = true
 	r.setExtending(false)
 	if r.hold != "" {
-		r.Log("ready: no longer held by the rollout")
+		r.Log("ready: no longer waiting for the rollout")
 	}
 	if r.Notify != nil {
 		r.Notify(systemd.Ready)

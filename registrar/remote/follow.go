@@ -1,9 +1,9 @@
-// Package remote provides the code shared by sources that read another registry over HTTP: a client
-// and the loop that decides when to list the registry.
+// Package remote provides the code shared by syncs that read another registry over HTTP. It contains
+// an HTTP client and a loop that decides when to fetch the list of instances.
 //
-// Only a complete list is authoritative; a watch merely triggers the next list sooner. A watch that
-// drops events, hangs or is rejected can therefore delay a change, but cannot cause an incorrect
-// one.
+// Changes are always based on a complete list; a watch only makes the next fetch happen sooner. A
+// watch that drops events, hangs or is rejected can therefore delay a change, but cannot cause an
+// incorrect one.
 package remote
 
 import (

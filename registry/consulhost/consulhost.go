@@ -1,9 +1,11 @@
-// Package consulhost implements the rules for hosts in the Consul-compatible API; see decision 26.
-// Consul calls these hosts nodes.
+// Package consulhost implements the rules for hosts, which is Muster's term for the nodes in
+// Consul's catalog. They exist only in the Consul-compatible API; see design decision 26.
 //
-// A host with its own address, metadata or checks is stored as a record, which is an instance of
-// [registry.HostService]. Because Consul's service IDs are unique only within a host, the ID of
-// each instance includes the name of its host.
+// A host with its own address, metadata or checks is stored as an instance of the reserved service
+// [registry.HostService].
+//
+// Because Consul's service IDs are unique only within a host, the ID of each instance includes the
+// name of its host.
 package consulhost
 
 import (

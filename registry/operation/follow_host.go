@@ -56,5 +56,5 @@ func (f FollowHost) Next(old *registry.Instance, at registry.Revision) (*registr
 }
 
 func errFollowsFromHost() error {
-	return invalid("operation", "is derived from a host update and cannot be submitted directly")
+	return invalid("operation", "cannot be submitted directly; it is generated automatically when a host changes")
 }

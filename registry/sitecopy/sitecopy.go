@@ -1,9 +1,11 @@
-// Package sitecopy defines the conventions that 'muster sync cluster' and the nodes share for
-// instances copied from another site. The nodes treat a copy like any other instance, except that
-// they display it as a copy and record failovers in the history.
+// Package sitecopy defines how copies are represented. A copy is an instance that 'muster sync
+// cluster' has imported from another site. Both that command and the nodes use this package.
 //
-// The ID of a copy includes the name of its site, because the history does not store metadata. The
-// replicated state depends on this ID format, so the format must not change.
+// Nodes treat a copy like any other instance, except that they label it as a copy and record
+// failovers between sites in the history.
+//
+// The ID of a copy includes the name of the site it came from, because the history does not store
+// metadata. The replicated state depends on this ID format, so the format must not change.
 //
 // This package is not a stable API.
 package sitecopy

@@ -1,5 +1,5 @@
-// Package memmonitor keeps a node's memory use within what is available to it, by setting the Go
-// runtime's memory limit and tuning the garbage collector.
+// Package memmonitor keeps a node from using more memory than is available. It sets the Go
+// runtime's memory limit and tunes the garbage collector.
 package memmonitor
 
 import (

@@ -9,10 +9,10 @@
 // A State stores instances in encoded form and decodes them on read, so two reads may return
 // distinct pointers to equal instances.
 //
-// Watchers track the state instead of consuming an event stream. When notified, a watcher loads the
-// latest State and queries it for changes since the last index the watcher saw. A slow watcher
-// therefore requires no buffering and never blocks other watchers. Package node/watch builds the
-// HTTP API's events this way.
+// There is no event stream for watchers to consume. Instead, when a watcher is notified, it loads
+// the latest State and asks what has changed since the last index it saw. A slow watcher therefore
+// requires no buffering and never blocks other watchers. Package node/watch builds the HTTP API's
+// events this way.
 //
 // This package performs no I/O, does not read the clock and starts no goroutines.
 //

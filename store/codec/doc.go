@@ -5,6 +5,6 @@
 // encoded records can be compared and hashed. [Digest] identifies the document that a client
 // registered, and [Hash] identifies a node's entire state.
 //
-// The log, checkpoints, snapshots and RPCs between nodes all carry these records, protected by
-// checksums; see [AppendChecksummed] and [Writer].
+// The same encoding is used in the Raft log, checkpoints, snapshots and RPCs between nodes, where
+// the records are protected by checksums; see [AppendChecksummed] and [Writer].
 package codec

@@ -114,7 +114,7 @@ func (m *Monitor) Err() error {
 	if !u.Low {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has only %s of %s free, but the disk-reserve setting requires %s; "+
+	return fmt.Errorf("%w: %s has only %s free out of %s, but the disk-reserve setting requires %s; "+
 		"free up space or enlarge the disk to resume writes", fault.ErrDiskFull,
 		m.dir, mebibytes(u.Free), mebibytes(u.Total), mebibytes(u.Reserve))
 }

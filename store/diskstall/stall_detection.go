@@ -67,7 +67,7 @@ func (m *Monitor) Begin(path string, bytes int64) (end func()) {
 	limit := m.limit * time.Duration(1+bytes/PieceBytes)
 	timer := time.AfterFunc(limit, func() {
 		if m.add(w, fmt.Errorf("%w: write to %s did not complete within %s", ErrStalled, path, limit)) {
-			m.logger.Error("disk is stalled, node is not ready until the write completes",
+			m.logger.Error("disk is stalled; node will not be ready until the pending write completes",
 				"file", path, "limit", limit)
 		}
 	})

@@ -2,11 +2,12 @@
 // own [Record] type. [History] is the table of records in the replicated state. An [Index] appends
 // to the table, enforces its retention limits and serves queries.
 //
-// Records contain only structured data such as codes, names and numbers. They do not contain
-// messages, because nodes compare state hashes and nodes running different releases must produce
-// identical bytes. Package node/timeline renders records as messages at read time. The only
-// free-form text comes from external sources, such as health check output, and must never be
-// parsed.
+// Records contain only structured data such as codes, names and numbers. Human-readable messages
+// are not stored, because their wording can change between releases and every node must compute the
+// same state hash. Instead, package node/timeline turns records into messages when they are read.
+//
+// The only free-form text in a record comes from external sources, such as health check output. It
+// must never be parsed.
 //
 // This package is part of the Muster server. It is not a stable API.
 package history

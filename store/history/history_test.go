@@ -138,7 +138,7 @@ func TestDecodeRecordRejectsInvalidRecords(t *testing.T) {
 	header := Header{Service: "a"}
 	registered := &Cause{Code: CauseRegistered}
 	for name, bad := range map[string]Record{
-		"unknown rule":           &Transition{Header: header, ID: "b", Cause: &Cause{Code: NumCauses}},
+		"unknown cause":          &Transition{Header: header, ID: "b", Cause: &Cause{Code: NumCauses}},
 		"unknown condition":      &Transition{Header: header, ID: "b", To: NumConditions, Cause: registered},
 		"no ID":                  &Transition{Header: header, Cause: registered},
 		"no service":             &Transition{ID: "b", Cause: registered},

@@ -1,11 +1,12 @@
 // Package memlimit bounds the memory that a node uses for historical data, such as the history of
 // deregistered instances. It also divides the node's overall memory limit into budgets; see [Node].
 //
-// Like the estimates in docs/explanation/scaling.md, each size limit depends only on the number of
-// registered instances. It never depends on a node's configuration or hardware, because all nodes
-// must evict the same records from the replicated state. For the same reason, the size of a record
-// is estimated as a constant plus the length of its strings. Changing a limit or an estimate
-// changes the state hash; see fsm.CommandVersion.
+// All nodes must evict the same records from the replicated state, so the size limits never depend
+// on a node's configuration or hardware. They depend only on the number of registered instances, as
+// do the estimates in docs/explanation/scaling.md. Record sizes are deterministic too: each is
+// estimated as a constant plus the length of the record's strings.
+//
+// Changing a limit or a size estimate changes the state hash; see fsm.CommandVersion.
 package memlimit
 
 // Records is the size limit for one kind of record.

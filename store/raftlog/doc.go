@@ -4,9 +4,9 @@
 // Both hashicorp/raft and bbolt trust the disk, so a single flipped bit could alter a command or
 // cause a node to vote twice in one term. This package adds the missing safeguards:
 //
-//   - Every log entry, every snapshot, and the term and vote record is checksummed and tied to a
-//     single node.
-//   - A node refuses to start if its files may be missing a vote it cast or a write it
+//   - Log entries, snapshots and the record of the current term and vote are all checksummed and
+//     tied to the node that wrote them.
+//   - A node refuses to start if it may have lost a vote that it cast or a write that it
 //     acknowledged. The error explains how to recover: the node can always rejoin with an empty
 //     disk.
 //   - After the first failed write, all further reads and writes fail and the process must exit,

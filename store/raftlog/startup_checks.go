@@ -123,7 +123,7 @@ func (s *Store) checkEntries(log extent, snapshot uint64) error {
 		case index > snapshot:
 			return s.fatal.set(refuse(errCorrupt, "entry %d of Raft log %s: %s", index, s.log.path, err))
 		case !errors.Is(err, raft.ErrLogNotFound): // The log may have a gap that the snapshot covers.
-			s.config.Logger.Warn("discarding Raft log up to a corrupted entry already covered by a snapshot",
+			s.config.Logger.Warn("discarding Raft log up to a corrupted entry; a snapshot covers these entries",
 				"index", index, "reason", err)
 			corrupted = index
 		}

@@ -1,5 +1,5 @@
 // Package table defines how a table in the replicated state exposes its contents: as a hash and as
-// records sorted by key. Snapshots and checkpoints require nothing else, so each table is free to
+// records sorted by key. That is all snapshots and checkpoints need, so each table is free to
 // choose its own in-memory representation.
 //
 // This package is part of the Muster server. It is not a stable API.

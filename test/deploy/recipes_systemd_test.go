@@ -104,7 +104,7 @@ func (l systemdLoop) deploy(t *testing.T, s *service, c change) error {
 	t.Helper()
 	if c == upgrade && s.scenario.behavior == "good" {
 		defer l.keepReloading(t)()
-		defer l.wantStatus(t, s.name, s.name+" "+newVersion+" is the canary and is awaiting")()
+		defer l.wantStatus(t, s.name, s.name+" "+newVersion+" is the canary and is waiting")()
 	}
 	return l.runRecipe(t, s.fromGuide(t, "systemd", "sh", c))
 }

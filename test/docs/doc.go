@@ -10,8 +10,8 @@
 //   - A block preceded by <!-- test: terminal --> runs in the background, as if in another
 //     terminal. It must keep running until the end of the page.
 //   - A block preceded by <!-- test: skip, because ... --> is skipped.
-//   - The production guide runs on the machines of test/production, and its commands are not
-//     retried unless marked with <!-- test: retry -->. A block preceded by <!-- test: later -->
-//     runs once the shop is receiving traffic.
+//   - The commands in the production guide run on the machines set up by test/production. They are
+//     retried only if marked with <!-- test: retry -->. A block preceded by <!-- test: later --> is
+//     deferred until the guide's sample shop is receiving traffic.
 //   - In the two-site guide, <!-- test: east --> or <!-- test: west --> selects one of two shells.
 package docs

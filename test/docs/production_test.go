@@ -32,7 +32,7 @@ var machines = []string{"app1", "app2", "app3"}
 func TestFirstPartOfProductionGuideIsShort(t *testing.T) {
 	const maxCommandLines = 20
 	firstPart, _, found := strings.Cut(readPage(t, "docs/guides/production.md"), "\n## 2. ")
-	if !found || !strings.Contains(firstPart, "is rejected") {
+	if !found || !strings.Contains(firstPart, "was rejected") {
 		t.Fatal("the first part of the guide must include a bad release")
 	}
 	lines := 0
@@ -133,7 +133,7 @@ func (team *team) changeShop(line string) {
 func (team *team) startJob() (version string) {
 	team.must("set -m; " + deploy + "shop > job.log 2>&1 & job=$!; set +m")
 	team.await("ssh app1 systemctl status shop | grep Status:",
-		"... is the canary and is awaiting the rollout verdict...")
+		"... is the canary and is waiting to be accepted or rejected...")
 	return team.read("ssh app1 readlink /srv/shop/current")
 }
 
@@ -410,7 +410,7 @@ func (team *team) cutPowerWithRejectedVersion() {
 	// An application that has started before the nodes was not held. Now they run, so each one is.
 	team.must("for m in app{1..3}; do ssh $m systemctl restart --no-block shop; done")
 	for _, machine := range machines {
-		team.await("ssh "+machine+" 'journalctl -n 5 -u shop' | grep -o 'no longer held'", "no longer held")
+		team.await("ssh "+machine+" 'journalctl -n 5 -u shop' | grep -o 'no longer waiting'", "no longer waiting")
 		team.awaitUnits(machine, "shop")
 	}
 	team.expect("curl -s https://"+domain+"/checkout", `{"methods":...}`)

@@ -379,7 +379,7 @@ func TestIngressAndSharedProxiesDoNotReachLoopback(t *testing.T) {
 
 	for _, test := range []struct{ flags, address, want string }{
 		{"--ingress 8081=blog", "127.0.0.1:8081", "destination_ip_prohibited"},
-		{"--listen :8082", machine + ":8082", "this machine's is " + machine},
+		{"--listen :8082", machine + ":8082", "this machine's address is " + machine},
 		{"--listen 127.0.0.1:0 --tcp :8083=blog", machine + ":8083", "connection reset"},
 	} {
 		muster("proxy " + test.flags)

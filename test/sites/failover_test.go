@@ -119,7 +119,7 @@ func TestOtherSiteFollowsItsOwnAccessRules(t *testing.T) {
 	}
 	proxy := east.proxyCaller("stats", "127.0.0.1:7380")
 	awaitError(t, proxy, "403 Forbidden")
-	wantText(t, east.muster("access", service), "copied from site west")
+	wantText(t, east.muster("access", service), "synced from site west")
 	west.muster("allow", service, "stats")
 	awaitResponse(t, proxy, "west")
 }

@@ -5,8 +5,8 @@
 //     calls are linearizable.
 //   - [Watchers] check that watches miss no events.
 //
-// Rounds and watchers can also run in virtual time, because the test controls how they connect to a
-// node.
+// [Round] and [Watchers] can also run in virtual time, because the test controls how they connect
+// to a node.
 package workload
 
 import (

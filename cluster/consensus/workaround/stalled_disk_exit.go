@@ -78,7 +78,7 @@ func (g *StallGuard) Run(ctx context.Context) error {
 		}
 		confirmations++
 		if err := g.disk.Err(); err != nil && confirmations >= stallConfirmations {
-			return fmt.Errorf("%w; exiting because the cluster can continue without this node; "+
+			return fmt.Errorf("%w; this node is exiting so that the rest of the cluster can continue without it; "+
 				"check the disk and restart the node", err)
 		}
 	}

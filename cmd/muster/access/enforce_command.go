@@ -29,9 +29,11 @@ func Enforce(p *cli.Program) *cobra.Command {
 only the callers added with 'muster allow', and callers skip instances that have no identity. This command requires
 operator permission. It waits up to 5 seconds for instances and callers to acknowledge the change.
 
-Without --force, enforcement is not turned on if a healthy instance has no identity or has not reported its callers, or
-if a caller seen in the last 24 hours would be refused. Callers that are already being refused are ignored. Run
-'muster access' to check these conditions.`,
+Unless you pass --force, the command does not turn enforcement on in any of these cases:
+  - A healthy instance has no identity, or has not reported its callers.
+  - The rules would refuse a caller that connected in the last 24 hours and is not already being refused.
+
+Run 'muster access' to check these conditions in advance.`,
 		Example:           `  muster enforce payments on`,
 		Args:              cli.ExactArgs("SERVICE", "on|off"),
 		ValidArgsFunction: p.CompleteService,
@@ -98,8 +100,8 @@ func checkEnforceable(
 			fault.ErrConflict, strings.Join(problems, "; "), service, advice)
 	}
 	if period := time.Duration(access.Period); period > 0 && period < api.CallerRetention {
-		p.Hintf("warning: the known callers of %s cover only the last %s; infrequent callers, "+
-			"and callers that started in the last few seconds, may be refused", service, access.Period)
+		p.Hintf("warning: the known callers of %s cover only the last %s; the rules may refuse "+
+			"callers that connect rarely or have only just started", service, access.Period)
 	}
 	return nil
 }
@@ -124,7 +126,7 @@ func instanceProblems(a *api.ServiceAccess) []string {
 		problems = append(problems, problem+firstFew(a.Expired))
 	}
 	if n := slices.IndexFunc(a.NotReported, isFromOtherSite); n >= 0 {
-		const problem = "instances copied from site %s follow that site's rules; run 'muster access %s' there"
+		const problem = "instances synced from site %s follow that site's rules; run 'muster access %s' there"
 		problems = append(problems, fmt.Sprintf(problem, sitecopy.Site(a.NotReported[n]), a.Service))
 	}
 	return problems
@@ -138,7 +140,7 @@ func callerListGaps(a *api.ServiceAccess) (problems []string) {
 	}
 	if len(a.Exposed) > 0 {
 		const problem = "the applications behind these instances listen on a non-loopback address, " +
-			"so they accept any caller and will fail to restart while the rules are enforced: "
+			"so they accept any caller (and cannot be restarted while the rules are enforced): "
 		problems = append(problems, problem+firstFew(a.Exposed))
 	}
 	if notReported := slices.DeleteFunc(slices.Clone(a.NotReported), isFromOtherSite); len(notReported) > 0 {

@@ -57,11 +57,11 @@ to the client's token file, and run 'muster token revoke --old NAME'.`,
 	flags.StringSliceVar(&services, "service", nil,
 		"`service` that will use the token; shorthand for --write SERVICE --identity SERVICE --checks")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Read), "read", nil,
-		"`service` that the token may read, or a prefix followed by *; can be repeated")
+		"allow reading this `service`; a trailing * matches a prefix; can be repeated")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Write), "write", nil,
-		"`service` that the token may read and modify, or a prefix followed by *; can be repeated")
+		"allow reading and modifying this `service`; a trailing * matches a prefix; can be repeated")
 	flags.StringSliceVar((*[]string)(&r.Permissions.Identity), "identity", nil,
-		"`service` for which the token may request certificates, or a prefix followed by *; can be repeated")
+		"allow requesting certificates for this `service`; a trailing * matches a prefix; can be repeated")
 	flags.BoolVar(&r.Permissions.Checks, "checks", false,
 		"allow registering instances with health checks that are run by the nodes")
 	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading metrics and cluster events")

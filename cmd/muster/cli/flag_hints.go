@@ -37,7 +37,7 @@ func permissionHint(missing string) string {
 	case missing == "":
 		return ""
 	case permission == string(auth.Operator):
-		return " (pass --tls-dir to use the certificate, or --operator to create the token)"
+		return " (pass --tls-dir to use an operator certificate, or create a token with --operator)"
 	case isOneService:
 		return fmt.Sprintf(" (pass --%s %s)", permission, service)
 	case target != "":

@@ -119,7 +119,7 @@ func (d *DomainNames) String() string { return strings.Join(*d, ",") }
 // The help of flags that several commands have.
 const (
 	AllowedHostHelp = "domain `name` to accept in the Host header of plaintext requests; can be repeated"
-	DNSDomainHelp   = "`domain` to serve over DNS in addition to muster and consul; can be repeated"
+	DNSDomainHelp   = "`domain` to serve over DNS in addition to .muster and .consul; can be repeated"
 )
 
 // Networks is a flag for a list of networks. An address stands for a network with only this

@@ -16,7 +16,7 @@ func clusterEvents(p *cli.Program) *cobra.Command {
 	var limit uint
 	cmd := &cobra.Command{
 		Use:   "events",
-		Short: "Show leader elections and node starts, shutdowns and failures",
+		Short: "Show cluster events, such as leader elections and node failures",
 		Long: `List cluster events, newest first: leader elections, node starts and shutdowns (with versions), and nodes
 that became unreachable, joined or were removed. The events come from the node with the longest uptime and go back to
 when that node started. Times are shown in the local time zone.`,
@@ -66,7 +66,7 @@ func describeEvent(e api.ClusterEvent) string {
 		case e.Cause == api.CauseTransferred:
 			return withReason(fmt.Sprintf("%s: %s transferred leadership", text, e.PreviousLeader), e.Reason)
 		case e.PreviousLeader == e.Node && e.Node != "":
-			return text + " after losing leadership"
+			return text + ", regaining the leadership it had lost"
 		case e.Cause == api.CauseLost:
 			return fmt.Sprintf("%s: previous leader %s was lost", text, e.PreviousLeader)
 		}
@@ -80,7 +80,7 @@ func describeEvent(e api.ClusterEvent) string {
 		case api.CauseAfterStop:
 			return fmt.Sprintf("%s; it was stopped at %s", text, cli.LocalTime(e.LastSeen))
 		case api.CauseAfterCrash:
-			return fmt.Sprintf("%s; it did not shut down cleanly and last responded at %s",
+			return fmt.Sprintf("%s; it never announced a shutdown and last responded at %s",
 				text, cli.LocalTime(e.LastSeen))
 		}
 		return text

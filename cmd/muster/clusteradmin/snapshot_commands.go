@@ -48,9 +48,12 @@ func snapshotSave(p *cli.Program) *cobra.Command {
 		Long: `Save the state of the registry to a file, or write it to standard output if FILE is -.
 
 By default, the snapshot includes all acknowledged writes, which requires a leader. With --stale, the first node to
-respond sends its local state instead. The snapshot is verified as it downloads, and a regular file is replaced only
-once the snapshot is complete. Symbolic links are followed. Pipes and devices receive the data as it arrives, so check
-the exit status. --timeout limits how long the download may stall.`,
+respond sends its local state instead.
+
+The snapshot is verified during the download. The command fails if the download stalls for longer than --timeout.
+
+An existing file is replaced only once the snapshot is complete. If FILE is a symbolic link, its target is replaced.
+A pipe or a device receives the data as it arrives, so check the exit status before you rely on the output.`,
 		Example: `  muster snapshot save backup.snapshot
   muster snapshot save - | ssh backup-host 'cat > backup.snapshot'
   muster snapshot save --stale --addr 10.0.0.1:7300 survivor.snapshot`,
@@ -78,8 +81,9 @@ func downloadSnapshot(ctx context.Context, p *cli.Program, c *apiclient.Client, 
 			return nil
 		})
 		if !stale {
-			err = cli.HintIf(err, fault.ErrNoLeader, "see --stale")
-			err = cli.HintIf(err, fault.ErrTimeout, "see --stale")
+			const hint = "if a node has data, --stale saves it without a leader"
+			err = cli.HintIf(err, fault.ErrNoLeader, hint)
+			err = cli.HintIf(err, fault.ErrTimeout, hint)
 		}
 		return summary, err
 	}
@@ -177,14 +181,15 @@ func snapshotRestore(p *cli.Program) *cobra.Command {
 		Use:   "restore FILE",
 		Short: "Replace the state of the registry with a snapshot",
 		Long: `Replace the state of the registry with a snapshot. The snapshot may come from a different cluster.
+All nodes switch to the new state at the same index, and watches receive the resulting changes.
 
-All nodes switch to the new state at the same index, and watches receive the resulting changes. The command does not ask
-for confirmation and cannot be undone, so save a snapshot first. FILE may be a pipe, or - for standard input. The
-snapshot is verified before it is uploaded, so piped input is buffered in memory. --timeout limits how long the upload
-may stall.
+The command does not ask for confirmation and cannot be undone, so save a snapshot of the current state first.
+
+FILE may be a pipe, or - for standard input. Piped input is buffered in memory, because the snapshot is verified before
+it is uploaded. The command fails if the upload stalls for longer than --timeout.
 
 The cluster keeps its existing tokens. If the cluster has no tokens but the snapshot does, use --tokens to choose
-whether to restore them. They may have been revoked since the snapshot was taken.`,
+whether to restore them. Be aware that the snapshot may contain tokens that have since been revoked.`,
 		Example: `  muster snapshot save before.snapshot
   muster snapshot restore backup.snapshot
   gunzip < backup.snapshot.gz | muster snapshot restore -`,
@@ -196,7 +201,7 @@ whether to restore them. They may have been revoked since the snapshot was taken
 		},
 	}
 	cmd.Flags().Var(&tokens, "tokens",
-		"if the cluster has no tokens, whether to keep it that way or restore the snapshot's tokens")
+		"whether to restore the snapshot's tokens or keep the cluster without any; applies only if it has no tokens")
 	return cmd
 }
 
@@ -232,7 +237,7 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	timeout := p.Connection.Timeout
 	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, timeout, snapshot, summary.Bytes)
 	if tokens == "" && summary.Tokens > 0 {
-		err = cli.HintIf(err, fault.ErrConflict, "see --tokens")
+		err = cli.HintIf(err, fault.ErrConflict, "if the cluster has no tokens, see --tokens")
 	}
 	if err != nil {
 		return err
@@ -240,7 +245,7 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	r := response.Body
 	if len(r.RolloutsDisabled) > 0 {
 		p.Hintf("warning: automatic rollouts are now disabled for %s, so all versions receive traffic; "+
-			"run 'muster rollout enable SERVICE' once only good versions are running",
+			"stop any bad versions, then run 'muster rollout enable SERVICE'",
 			strings.Join(r.RolloutsDisabled, ", "))
 	}
 	return p.Print(r, fmt.Sprintf("restored %s of %s from %s (index %d)\n",

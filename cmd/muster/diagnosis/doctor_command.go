@@ -17,13 +17,16 @@ func Doctor(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "doctor",
 		Short: "Check the cluster for problems and suggest fixes",
-		Long: `Check all nodes for problems with reachability, quorum, health, replication lag, versions, connectivity
-between nodes, certificates, tokens, clock skew, free disk space and disk sync latency. The calls, weights and split of
-each service are checked as well. The address of a single node or a load balancer is enough, and the command works even
-if the cluster has no leader. In a secure cluster, it requires operator permissions.
+		Long: `Check the cluster for problems and suggest fixes. The checks cover:
+  - the cluster: reachability, quorum, node health, replication lag and versions
+  - the network: connectivity between nodes, certificates and tokens
+  - the machines: clock skew, free disk space and disk sync latency
+  - the services: instance health, failing calls, weights, traffic splits and stalled 'muster sync' processes
 
-The report also warns about services without a healthy instance and about syncs whose leases have expired. Incidents,
-crashes and rollbacks from the last 24 hours are listed as notes.
+Incidents, crashes and rollbacks from the last 24 hours are listed as notes.
+
+The command needs the address of only one node or load balancer, and works even if the cluster has no leader. In a
+secure cluster, it requires operator permissions.
 
 The exit status is 1 if a check fails, and 4 if no node responds. Warnings and notes do not affect the exit status.`,
 		Example: `  muster doctor --addr http://10.0.0.1:7300

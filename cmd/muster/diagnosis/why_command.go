@@ -19,17 +19,19 @@ func Why(p *cli.Program) *cobra.Command {
 		Use:   "why [SERVICE [ID]]",
 		Short: "Show the history of incidents, crashes, releases and other changes",
 		Long: `Show the history of an instance, a service or all services, newest first. The history covers failing
-calls, failovers, crashes, releases, starts, stops and policy changes. Timestamps are in local time and show when
-Muster detected the event. Bursts of failed calls that last less than 30 seconds are not recorded.
+calls, failovers, crashes, releases, starts, stops and policy changes. A period of failing calls is recorded as an
+incident if it lasts at least 30 seconds. Timestamps are in local time and show when Muster detected the event.
 
-With -o json or -o yaml, the command lists the individual transitions that make up these events. Each transition has
-typed fields for use in scripts, and a message whose wording may change.
+With -o json or -o yaml, the command lists the individual state transitions that make up these events. Scripts should
+use the typed fields of a transition, because the wording of its message may change.
 
-With --follow, the command runs until it is interrupted. It prints one line or JSON object for each new incident,
-failover, crash and rollback, and another when an incident or failover ends. It starts with the ongoing incidents and
-failovers, or with all such events after --since if that flag is set. A crash loop is reported on its 1st, 2nd, 10th and
-100th crash, and so on. If the cluster is unreachable or has no leader for longer than --timeout, the command reports
-the outage and the recovery, and then resumes where it left off.
+With --follow, the command runs until it is interrupted. It first prints the ongoing incidents and failovers, or the
+past events if --since is set. It then prints one line or JSON object for each new incident, failover, crash and
+rollback, and another when an incident or failover ends. For a crash loop, it prints only crashes number 1, 2, 10, 100
+and so on.
+
+--follow also reports when the cluster has been unreachable or without a leader for longer than --timeout. Once the
+cluster recovers, the command reports that too and resumes where it left off.
 
 --since and --until accept a relative duration (2h), a time of day (02:50), a date and time ("2026-12-21 02:50"), or
 a timestamp with a time zone (2026-12-21T02:50:00Z).`,
@@ -56,7 +58,8 @@ a timestamp with a time zone (2026-12-21T02:50:00Z).`,
 	flags := cmd.Flags()
 	flags.StringVar(&query.Since, "since", "", "show only events at or after this time")
 	flags.StringVar(&query.Until, "until", "", "show only events at or before this time")
-	flags.IntVar(&query.Limit, "limit", 100, "maximum number of events to show (per kind if --since is set)")
+	flags.IntVar(&query.Limit, "limit", 100,
+		"maximum number of events to show; with --since, the limit applies to each kind of event")
 	cli.AddConsistentFlag(flags, &query.Linearizable)
 	flags.BoolVar(&follow, "follow", false, "keep running and print new incidents, failovers, crashes and rollbacks")
 	return cmd

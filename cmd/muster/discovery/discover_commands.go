@@ -60,9 +60,10 @@ func Services(p *cli.Program) *cobra.Command {
 		Long: `List all services with their instance counts. If a filter is given, only matching instances are counted.
 
 If calls were reported in the last minute, the table also shows the call rate and the failure rate, which are not
-affected by filters. Use 'muster calls' to see the causes of failures or to get these statistics as JSON. A rollout is
-shown until one day after it ends. If a service is being served from another site, the table shows which site and since
-when.`,
+affected by filters. Use 'muster calls' to see the causes of failures or to get these statistics as JSON.
+
+The table also shows rollouts that are in progress or ended within the last day. If a service has failed over to another
+site, the table shows that site and the time of the failover.`,
 		Args: cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			call := apiclient.ListServices(q.query())
@@ -147,7 +148,7 @@ func Discover(p *cli.Program) *cobra.Command {
 		Use:   "discover SERVICE",
 		Short: "List the instances of a service",
 		Long: `List the instances of a service that are healthy and not in maintenance. Use --status to select a
-different status. --status=any lists all instances, along with the reason why any of them is not receiving traffic.
+different status. --status=any lists all instances, and shows a reason for each one that is not receiving traffic.
 
 Tags and reasons are truncated to fit the table into 120 columns, but IDs and addresses never are. Use -o json to see
 the full values.`,

@@ -46,10 +46,9 @@ All fields are optional:
   access: {allow: [shop], enforce: true}   # see 'muster allow'
 
 Only an operator can change or delete the access rules. If the file omits the access field, the existing rules are
-kept. Enforced rules survive --delete and remain in force until you run 'muster enforce SERVICE off'.
+kept. --delete does not remove rules that are being enforced; run 'muster enforce SERVICE off' first.
 
-The current auto_rollout value is kept if the file omits it, and also survives --delete. Set it to 0 to disable
-automatic rollouts.`,
+Neither --delete nor a file that omits auto_rollout changes that setting. To disable automatic rollouts, set it to 0.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),

@@ -121,7 +121,7 @@ func (s *survey) checkHealth() (f findings) {
 			f.add(Failed, n.ID, n.ID+" is unhealthy: "+n.Problem, "Fix this problem before stopping another node.")
 		}
 	}
-	return f.orOK("no running node is unhealthy")
+	return f.orOK("none of the running nodes reports a health problem")
 }
 
 func (s *survey) checkReplication() (f findings) {

@@ -68,13 +68,14 @@ func (s *survey) checkSyncs() (f findings) {
 		message := fmt.Sprintf("sync %s stopped renewing its leases; services with expired instances: %s",
 			escape.Line(dead.owner), listOf(dead.services))
 		const advice = "Restart this 'muster sync' process. If it is still running, check its log to see why it " +
-			"cannot update the registry. If it was retired, its instances will be deregistered within 10 minutes."
+			"cannot update the registry. If you stopped it on purpose, " +
+			"its instances will be deregistered within 10 minutes."
 		f.add(Warning, "", message, advice)
 	}
 	if len(f) > maxNamedSyncs {
 		f = f[:maxNamedSyncs]
-		f.add(Warning, "", "additional syncs have also stopped renewing their leases",
-			"Check that the syncs can reach the nodes and that their tokens are valid.")
+		f.add(Warning, "", "other 'muster sync' processes have also stopped renewing their leases",
+			"Check that these processes can reach the nodes and that their tokens are valid.")
 	}
 	return f.orOK("no synced instance has an expired lease")
 }

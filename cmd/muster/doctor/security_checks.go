@@ -22,8 +22,8 @@ const (
 	tokenExpiryWarning = 7 * 24 * time.Hour
 )
 
-const tlsAdvice = "Check that --tls-dir on each node contains a valid certificate from 'muster tls issue' " +
-	"and a ca.crt that includes the CA of every node."
+const tlsAdvice = "Check that --tls-dir on each node contains a valid certificate from 'muster tls issue'. " +
+	"Each node's ca.crt must include the CAs of all nodes."
 
 // checkCertificates reports the certificates that expire soon. It looks at the nodes' certificates,
 // their CAs, and the operator's certificate that this command uses.
@@ -99,7 +99,7 @@ func (s *survey) compareServicesCAs() (f findings) {
 	for _, n := range nodes {
 		own := n.TLS.Services
 		if own == nil {
-			described = append(described, n.ID+" has none")
+			described = append(described, n.ID+" has no services CA")
 			continue
 		}
 		anyCA = true
@@ -119,7 +119,7 @@ func (s *survey) compareServicesCAs() (f findings) {
 	case untrusted:
 		f.add(Failed, "", text, advice+" Until then, calls and health checks that use mTLS may fail.")
 	case differ:
-		f.add(Warning, "", text, advice+" If you are rotating the CA, do this before the next step.")
+		f.add(Warning, "", text, advice+" If a CA rotation is in progress, do this before continuing it.")
 	case !anyCA && slices.ContainsFunc(s.tokens, func(t api.Token) bool { return len(t.Permissions.Identity) > 0 }):
 		f.add(Warning, "", "some tokens have the identity permission, but no node has a services CA",
 			advice+" Run 'muster tls init' to create these files.")

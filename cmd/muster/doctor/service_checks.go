@@ -47,8 +47,8 @@ func (s *survey) checkInstances() (f findings) {
 	}
 	if len(down) > 0 {
 		f.add(Warning, "", "no healthy instances of "+listOf(down),
-			fmt.Sprintf("Run 'muster why %s' to find the cause. If the leases merely expired, "+
-				"existing callers keep using the instances.", down[0]))
+			fmt.Sprintf("Run 'muster why %s' to find the cause. If the only problem is expired leases, "+
+				"proxies and SDK clients that already know the instances keep using them.", down[0]))
 	}
 	return f.orOK("every registered service has a healthy instance or is in maintenance")
 }
@@ -153,7 +153,7 @@ func rolloutProblem(p *registry.Policy, all []*registry.Instance, running api.Ro
 			fmt.Sprintf("Deploy an accepted version or a fix. If the rollback was a mistake, "+
 				"run 'muster rollout promote %s VERSION'.", p.Service)
 	case running.Progress != nil && running.Warning != "" && age > p.RolloutDuration():
-		return fmt.Sprintf("the rollout of %s still has no verdict after %s: %s",
+		return fmt.Sprintf("the rollout of %s is still undecided after %s: %s",
 				running.Version, registry.Duration(age.Round(time.Second)), running.Warning),
 			fmt.Sprintf("Run 'muster why %s' to see what happened to the instances.", p.Service)
 	case len(accepted) > 1 && p.Rollouts.Running() == nil:
@@ -183,7 +183,7 @@ func rejectedInstances(p *registry.Policy, instances []*registry.Instance) (prob
 	if len(names) == 0 || !hasAlternative { // Without an alternative, they get the calls.
 		return "", ""
 	}
-	return "instances of a rejected version are held out of service and add no capacity: " + listOf(names),
+	return "instances of a rejected version are running but receive no traffic: " + listOf(names),
 		fmt.Sprintf("Replace them with an accepted version or a fix, or stop them. If the rollback was a "+
 			"mistake, run 'muster rollout retry %s %s'.", p.Service, escape.Line(version))
 }

@@ -173,28 +173,28 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 		"enable TLS and tokens, using the certificates and gossip keys in this directory")
 	flags.BoolVar(&c.Insecure, "insecure", false, "allow listening on non-loopback addresses without TLS or tokens")
 	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
-		"`service` whose instances can be read without a token, or a prefix followed by *; can be repeated")
+		"allow reading this `service` without a token; a trailing * matches a prefix; can be repeated")
 	flags.DurationVar(&c.ServiceCertTTL, "service-cert-ttl", auth.DefaultServiceValidity,
-		"lifetime of service certificates, which also limits how long a registry outage can be tolerated")
+		"lifetime of service certificates; mTLS calls fail if a registry outage lasts until they expire")
 	flags.Var((*cli.Networks)(&c.TrustedProxies), "trusted-proxy",
 		"address or network of a load balancer whose X-Forwarded-For header is trusted; can be repeated")
 	flags.Var((*cli.DomainNames)(&c.AllowedHosts), "allowed-host", cli.AllowedHostHelp)
 	flags.StringSliceVar(&c.Join, "join", nil,
-		"gossip addresses of other nodes; a new node only joins a cluster that is reachable at one of them")
+		"gossip addresses of other nodes; a new node joins a cluster only through one of these addresses")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster once this many voters have discovered each other (default 1 without --join)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")
 	flags.DurationVar(&c.DeadAfter, "dead-after", time.Hour,
-		"how long a voter may be unreachable before the leader demotes it; it regains its vote when it returns")
+		"how long a voter may be unreachable before it is demoted; a demoted node is promoted again when it returns")
 	flags.BoolVar(&c.AllowStaleStart, "allow-stale-start", false,
 		"serve local reads before the node has caught up with the leader")
 	flags.Var((*cli.ByteSize)(&c.DiskReserve), "disk-reserve",
-		"reject writes when free disk space falls below this size, such as 256MiB "+
-			"(default the smaller of 5% and 256MiB)")
+		"reject writes when free disk space falls below this size "+
+			"(default 256MiB or 5% of the disk, whichever is smaller)")
 	flags.IntVar(&c.RaftMultiplier, "raft-multiplier", 1, "scale factor for Raft timeouts on slow networks or disks")
 	flags.Var((*cli.Networks)(&c.CheckAllow), "check-allow",
-		"network that health checks may reach even if it is denied by default, "+
-			"and in which they may use expect_body; can be repeated")
+		"allow health checks to reach this network even if it is denied by default; "+
+			"also permits expect_body for its addresses; can be repeated")
 	flags.Var((*cli.Networks)(&c.CheckDeny), "check-deny",
 		"network that health checks must not reach; overrides --check-allow; can be repeated")
 	flags.StringVar(&c.Zone, "zone", "", "zone of the node")

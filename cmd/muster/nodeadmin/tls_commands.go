@@ -40,7 +40,7 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 		"node name and the hostnames or IP addresses that clients use to reach it, as `NAME=HOST,...`; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "cluster name to put in the certificates (default "+defaultCluster+")")
 	flags.Var((*cli.Lifetime)(&f.expires), "expires",
-		"certificate lifetime (default the CA's lifetime for nodes, 90d for operators)")
+		"certificate lifetime (default 90d for operators; node certificates last as long as the CA)")
 }
 
 // subjects validates the flags, and returns who gets a certificate.
@@ -78,11 +78,10 @@ func tlsInit(p *cli.Program) *cobra.Command {
 		Use:   "init --node NAME=HOST,... [--node ...]",
 		Short: "Create a CA and TLS directories for the nodes and the operator",
 		Long: `Create a certificate authority (CA), a TLS directory for each node, and one for the operator. Existing
-files are never overwritten.
+files are never overwritten. If you specify a node without hosts, its certificate is for the loopback interface.
 
 Copy each node's TLS directory to its machine and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key
-off the nodes, because it can be used to issue operator certificates. A node specified without hosts gets a certificate
-for the loopback interface.
+off the nodes, because it can be used to issue operator certificates.
 
 The CA and the node certificates are valid for ten years. The operator certificate is valid for 90 days, so use tokens
 for programs that run unattended.
@@ -121,8 +120,8 @@ and client.env for the other systemd units. If you installed the deb or rpm pack
 // describeDirectories says what 'muster tls init' has written, and what to do with it.
 func describeDirectories(p *cli.Program, dir string, subjects []auth.Subject) error {
 	rows := [][]string{
-		{filepath.Join(dir, auth.CAFile), "for all clients: --ca-file", ""},
-		{filepath.Join(dir, auth.CAKeyFile), "only for 'muster tls issue'; keep it off the nodes", ""},
+		{filepath.Join(dir, auth.CAFile), "--ca-file for all clients", ""},
+		{filepath.Join(dir, auth.CAKeyFile), "CA key, needed only by 'muster tls issue'; keep it off the nodes", ""},
 	}
 	for _, s := range subjects {
 		use := "--tls-dir for the CLI; grants all permissions"
@@ -155,13 +154,15 @@ func tlsIssue(p *cli.Program) *cobra.Command {
 		Use:   "issue (--node NAME[=HOST,...] | --operator NAME | --services)",
 		Short: "Issue or renew a certificate",
 		Long: `Issue a certificate with a new key, and write both to the directory named after the node or operator.
+If you specify a node without hosts, the new certificate covers the same hosts as the old one.
 
-The current ca.crt is copied there from --dir. For a node, so are gossip.keys, services.crt and services.key. A node
-specified without hosts keeps its existing hosts. Nothing is written if the node would be unable to start with the new
-files. A running node picks them up within a second. The old certificate remains valid until it expires.
+The command also copies the current ca.crt from --dir into that directory. A node's directory additionally receives
+gossip.keys, services.crt and services.key. Nothing is written if the node would be unable to start with the new files.
 
-With --services, only services.crt and services.key are copied from --dir to every node directory below it. This is
-required when rotating the services CA.`,
+A running node picks up the new files within a second. The old certificate remains valid until it expires.
+
+Use --services when you rotate the services CA. It only copies services.crt and services.key from --dir into the
+directory of every node.`,
 		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
   muster tls issue --dir pki --node n1 --node n2 --node n3
   muster tls issue --dir pki --operator anna --expires 24h`,

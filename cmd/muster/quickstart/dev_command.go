@@ -69,7 +69,9 @@ func Dev(p *cli.Program, version string, startNode nodeadmin.StartFunc) *cobra.C
 		Use:   "dev",
 		Short: "Run a local development cluster",
 		Long: `Run a cluster on the loopback interface in a single process. These are real nodes that run Raft over TCP.
-Each node uses four consecutive ports for HTTP, Raft, gossip and DNS, starting 10 above those of the previous node.`,
+
+Each node uses four consecutive ports, for HTTP, Raft, gossip and DNS. By default, the first node's ports start at 7300,
+the second node's at 7310, and so on.`,
 		Example: `  muster dev
   muster dev --nodes 1 --data-dir data`,
 		Args: cli.ExactArgs(),

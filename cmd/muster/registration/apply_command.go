@@ -27,8 +27,8 @@ func Apply(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Apply instances and policies from YAML files",
-		Long: `Register the instances and set the policies defined in YAML files. All files and permissions are checked
-first, and only the differences are written. The instances have no lease; the nodes run their health checks.
+		Long: `Register the instances and set the policies defined in YAML files. The command validates all files and
+checks the token's permissions first, then writes only what has changed. A file looks like this:
 
   owner: databases
   instances:
@@ -36,14 +36,21 @@ first, and only the differences are written. The instances have no lease; the no
   policies:
     payments: {timeout: 2s}
 
-An instance can also set id, zone, weight, tags, metadata and identity. The command only changes instances that belong
-to the owners named in the files. When using --prune, pass all of an owner's files, because any instance that they do
-not list is deregistered. Subdirectories are not read. If an entry is already registered by someone else, the command
-writes nothing, explains how to take the entry over, and exits with status 6, even in a dry run.
+An instance can also set id, zone, weight, tags, metadata and identity. These instances have no lease, so they do not
+send heartbeats. The registry nodes run their health checks.
 
-See 'muster policy --help' for the fields of a policy. If a policy omits split or access, the current value is kept.
-Policies are never deleted. A file that turns on enforcement of access rules must pass the same checks as
-'muster enforce', and only that command can turn enforcement off.`,
+The owner is a name that you choose for a group of instances. The command changes only instances that belong to the
+owners named in the files. If an instance is already registered by someone else, the command writes nothing, explains
+how to take the instance over, and exits with status 6, even in a dry run.
+
+With --prune, the command also deregisters an owner's instances that are missing from the files, so be sure to pass
+all of that owner's files. If you pass a directory, its subdirectories are not read.
+
+See 'muster policy --help' for the fields of a policy. If a policy omits the split or access field, that field keeps
+its current value. The command never deletes a policy.
+
+A file can turn on enforcement of access rules, subject to the same checks as 'muster enforce'. To turn enforcement
+off, you must use 'muster enforce'.`,
 		Example: `  muster apply -f databases.yaml
   muster apply -f services/ --prune --dry-run`,
 		Args: cli.ExactArgs(),
@@ -79,9 +86,10 @@ Policies are never deleted. A file that turns on enforcement of access rules mus
 	flags.StringArrayVarP(&arguments, "file", "f", nil,
 		"`file` to apply, a directory of .yaml, .yml or .json files, or - for standard input; can be repeated")
 	flags.BoolVar(&options.Prune, "prune", false,
-		"deregister instances that belong to the files' owners but are no longer listed")
+		"deregister instances that are no longer listed; affects only the owners named in the files")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "print the changes without applying them")
-	flags.BoolVar(&remove, "remove", false, "deregister all instances that belong to the files' owners")
+	flags.BoolVar(&remove, "remove", false,
+		"deregister all instances that belong to the owners named in the files")
 	return cmd
 }
 
@@ -105,7 +113,8 @@ func howToTakeOver(c files.Conflict) []string {
 	withoutGap := fmt.Sprintf("rerun the original 'muster register' command with --meta %s=%s and apply again",
 		registrar.OwnerKey, c.Entry.Instance.Metadata[registrar.OwnerKey])
 	if c.IsBetweenFiles() {
-		withoutGap = "remove it from the other owner's file and apply all files of both owners with --prune"
+		withoutGap = "remove the instance from the other owner's file, " +
+			"then apply both owners' files together with --prune"
 	}
 	if c.Other.ID != c.Entry.Instance.ID {
 		withoutGap = fmt.Sprintf("set the entry's id to %s, then %s", c.Other.ID, withoutGap)

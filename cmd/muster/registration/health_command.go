@@ -19,9 +19,12 @@ func Health(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health SERVICE ID healthy|unhealthy|unknown",
 		Short: "Report the health of an instance or one of its checks",
-		Long: `Report the health of an instance. The reported status remains in effect until the next report. The
-overall status of an instance is the worst of its reported status, its lease and its checks. With --check, the command
-overrides the status of that check instead, until the check produces a different result.`,
+		Long: `Report the health of an instance. The reported status remains in effect until the next report. It is
+combined with the status of the instance's lease and health checks, and the worst of these becomes the overall
+status.
+
+With --check, the command overrides the status of the named health check instead. The override lasts until the
+check's own result changes.`,
 		Example: `  muster health payments payments-1 unhealthy --output "out of memory"
   muster health payments payments-1 healthy --check http`,
 		Args:              cli.ExactArgs("SERVICE", "ID", strings.Join(cli.ReportableStatuses, "|")),

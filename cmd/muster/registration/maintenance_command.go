@@ -21,15 +21,15 @@ func Maintenance(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "maintenance [SERVICE ID on|off | --host HOST on|off]",
 		Short: "Enable, disable or list maintenance for instances and hosts",
-		Long: `Use 'on' to remove an instance from discovery without deregistering it, and 'off' to restore it. With no
-arguments, the command lists all instances and hosts that are in maintenance.
+		Long: `Use 'on' to remove an instance from discovery without deregistering it, and 'off' to restore it. With
+no arguments, the command lists all instances and hosts that are in maintenance.
 
-Maintenance survives an application restart, provided that the instance registers again within 24 hours. It can be
-turned off even while the instance is not registered.
+An instance stays in maintenance when its application restarts, provided that it registers again within 24 hours. You
+can turn maintenance off even while the instance is not registered.
 
-With --host, maintenance applies to every instance at that address, including any that register later, and lasts until
-it is turned off. Like 'muster deregister --drain', the command waits for callers to acknowledge the change. The token
-must have write permission on _hosts.`,
+With --host, maintenance applies to every instance at that address, including any that register later, and lasts
+until you turn it off. The command then waits for clients to acknowledge the change, as 'muster deregister --drain'
+does. Using --host requires a token with write permission on _hosts.`,
 		Example: `  muster maintenance payments payments-1 on --reason "deploy of 2.4"
   muster maintenance payments payments-1 off
   muster maintenance --host 10.0.0.7 on --reason "new kernel"`,
@@ -74,15 +74,15 @@ must have write permission on _hosts.`,
 				return cli.Send(cmd.Context(), p, call, show)
 			}
 			if site := sitecopy.Site(args[1]); site != "" && enabled {
-				p.Hintf("warning: this instance is a copy from %s; until you turn maintenance off, "+
-					"it will also be excluded from future failovers", site)
+				p.Hintf("warning: this instance was copied from site %s; it will stay in maintenance "+
+					"during future failovers too, until you turn maintenance off", site)
 			}
 			return cli.Send(cmd.Context(), p, apiclient.SetMaintenance(args[0], args[1], m), showStatus)
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "reason for enabling maintenance")
 	cmd.Flags().StringVar(&host, "host", "",
-		"host address, exactly as its instances registered it, or the name of a cluster member")
+		"address of the host, exactly as it appears in its instances, or the name of a cluster member")
 	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second,
 		"how long to wait for clients to acknowledge the change (requires --host)")
 	return cmd

@@ -58,8 +58,8 @@ func warnIfManaged(p *cli.Program, old, now *registry.Instance) {
 	hasValidLease := old.Lease != nil && !old.Expired
 	switch {
 	case owner != "" && owner != now.Metadata[registrar.OwnerKey]:
-		p.Hintf("warning: this instance was managed by %s, which will no longer update or deregister it; "+
-			"deregister the instance to return it to that owner", owner)
+		p.Hintf("warning: this instance was managed by %s and will no longer be updated or removed automatically; "+
+			"to undo this, deregister it so that its previous owner can register it again", owner)
 	case old.RegistrationID != "" && hasValidLease:
 		p.Hintf("warning: a running process keeps this instance registered, so this change will soon be reverted; " +
 			"reconfigure that process or use 'muster maintenance'")
@@ -75,9 +75,12 @@ func Register(p *cli.Program) *cobra.Command {
 		Short: "Register or replace an instance",
 		Long: `Register or replace an instance.
 
-With --ttl, the instance becomes unhealthy unless it sends heartbeats. With --keep, the command stays in the
-foreground: it sends the heartbeats, re-registers the instance if the registry loses it, and deregisters it on exit.
-If a newer process registers the same ID, the command yields the instance to that process and exits with status 6.`,
+With --ttl, the instance becomes unhealthy unless it sends heartbeats. Add --keep to have this command stay in the
+foreground and send them. The command then also re-registers the instance if the registry loses it, and deregisters
+it on exit.
+
+If a newer process registers the same ID while --keep is running, that process takes over the instance and this
+command exits with status 6.`,
 		Example: `  muster register payments --port 8080
   muster register payments --address 10.0.0.7 --port 8080 --id payments-1 \
       --tag v2 --meta version=2.3.1 --check-http /health
@@ -120,9 +123,11 @@ func Deregister(p *cli.Program) *cobra.Command {
 		Short: "Deregister an instance",
 		Long: `Deregister an instance.
 
-With --drain, the command then waits until every client that acknowledges changes to the service has seen the removal,
-after which the instance can be stopped without failing any calls. Clients that do not acknowledge in time are listed.
-An entry of the form node:NAME is a node whose clients are unknown because it was unreachable or has just started.`,
+With --drain, the command then waits for the service's clients to acknowledge the removal, so that you can stop the
+instance without failing any calls. It waits only for clients that support acknowledgments.
+
+The output lists any clients that did not acknowledge in time. If a registry node was unreachable or has just
+started, its clients are unknown, and the node is listed as node:NAME instead.`,
 		Example: `  muster deregister payments payments-1
   muster deregister payments payments-1 --drain 5s && kill $PID`,
 		Args:              cli.ExactArgs("SERVICE", "ID"),

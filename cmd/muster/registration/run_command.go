@@ -50,49 +50,64 @@ func Run(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run SERVICE [flags] [-- COMMAND [ARGUMENT...]]",
 		Short: "Run an application and keep it registered",
-		Long: `Run an application and keep it registered for as long as it can serve traffic. Without --port, nothing is
-registered, which suits workers and jobs that only make outbound calls. Without COMMAND, the command registers an
-application that is already running.
+		Long: `Run an application and keep it registered for as long as it can serve traffic. The application runs
+even if no registry node is reachable.
 
-The instance is registered once its port accepts TCP connections, and is marked unhealthy while the port refuses them.
-If the application has no TCP port, use --watch-port=false. If the instance is already registered and serving, it is
-taken over only once COMMAND itself is listening. The application runs even if no node is reachable.
+To register an application that is already running, omit COMMAND. To run a worker or job that only makes outbound
+calls, omit --port, and nothing is registered.
 
-Startup is complete when the instance is healthy, or when the port is open and the registry is down. With automatic
-rollouts, an instance of a new version also waits for the rollout's verdict, so a deploy halts at a bad version; see
-'muster rollout enable --help'. Under systemd with Type=notify, 'systemctl restart' waits for startup to complete. For
-other supervisors, --ready-addr returns 503 until then, and 200 afterwards as long as the port is open. Use it only for
-an HTTP readiness probe: a TCP probe always passes, and a liveness probe would kill the canary.
+The instance is registered once its port accepts TCP connections, and is marked unhealthy while the port refuses
+them. If the application has no TCP port, use --watch-port=false. If another process is already serving as the same
+instance, this command takes over the registration only after COMMAND starts listening.
 
-Signals are forwarded to the process. Before SIGTERM or SIGINT is forwarded, the instance is deregistered and clients
-have up to --drain to acknowledge the change. For callers that cannot acknowledge it, such as Traefik and DNS clients,
-add --shutdown-delay. If a process with a --port exits without receiving either signal, 'muster why' shows how it
-exited. On Linux, the process never outlives this command.
+Startup is complete when the instance is healthy. If the registry is down, an open port is enough. If automatic
+rollouts are enabled, a new version must also be accepted by its rollout, so a bad version halts the deployment. See
+'muster rollout enable --help'.
 
-The command exits with the same status or signal as the process. The status is 127 if COMMAND is not found and 126 if
-it cannot be executed. As PID 1 in a container, the command also reaps orphaned processes. Because PID 1 cannot
-terminate itself with a signal, it exits with 128 plus the signal number instead.
+Under systemd with Type=notify, 'systemctl restart' waits for startup to complete. For other supervisors, set
+--ready-addr and point an HTTP readiness probe at that address. It returns 503 during startup, and then 200 for as
+long as the application's port is open. Do not use it for other probes: a TCP probe always passes, and a liveness
+probe would kill a canary that is waiting for its rollout.
+
+Signals are forwarded to the application. Before forwarding SIGTERM or SIGINT, the command deregisters the instance
+and waits for clients to acknowledge the change. --drain limits this wait. Some callers, such as Traefik and DNS
+clients, cannot acknowledge changes; use --shutdown-delay to give them extra time. On Linux, the application never
+outlives this command.
+
+The command exits with the same status or signal as the application. The status is 127 if COMMAND is not found and
+126 if it cannot be executed. If a registered application exits without receiving SIGTERM or SIGINT, 'muster why'
+shows how it exited.
+
+When it runs as PID 1 in a container, the command also reaps orphaned processes. PID 1 cannot terminate itself with a
+signal, so if a signal kills the application, the command exits with 128 plus the signal number.
 
 With --proxy, the application can call other services by name, as in http://payments/charge. The command runs a proxy
-until the process exits, sets http_proxy and HTTP_PROXY for the process, and adds localhost to no_proxy and NO_PROXY.
-It also extends JAVA_TOOL_OPTIONS for Java and, unless https_proxy is set, sets NODE_USE_ENV_PROXY for Node.js. See
-'muster proxy --help'.
+until the application exits; see 'muster proxy --help'. In the application's environment, it sets http_proxy and
+HTTP_PROXY, and adds localhost to no_proxy and NO_PROXY. For Java, it extends JAVA_TOOL_OPTIONS. For Node.js, it sets
+NODE_USE_ENV_PROXY unless https_proxy is set.
 
-With --identity, the command obtains a certificate for the service, and the proxy uses mTLS for outbound calls. If the
-cluster refuses to issue the certificate, the application is not started. With --identity-dir, the application starts
-once the certificate files exist. If it uses those files to terminate mTLS itself, add --mtls. On Linux, only root and
-the user running COMMAND can connect to a proxy that has an identity.
+With --identity, the command obtains a certificate for the service, and the proxy uses mTLS for outbound calls. If
+the cluster refuses to issue the certificate, the application is not started. On Linux, only root and the user
+running COMMAND can connect to a proxy that has an identity.
 
-With --forward, the command listens on --port itself. It accepts only mTLS, applies the access rules enabled by
-'muster enforce', and forwards each connection to the application. On Linux, forwarded connections originate from the
-machine's network address, because many applications trust 127.0.0.1. The application is probed only until its port
-opens, and again after it refuses a connection. On Linux, startup fails if the application also listens on a network
-interface, unless --allow-plain already admits every caller.
+With --identity-dir, the certificate files are written to that directory before the application starts. If the
+application uses them to terminate mTLS itself, add --mtls.
 
-Port 0 lets several versions run on one machine with the same flags. For --port and --forward, the command picks a free
-port between 20000 and 29999, and the application must listen on the port given in $PORT. With --proxy-tcp 0=postgres,
-the application must connect to 127.0.0.1 on the port given in $POSTGRES_PORT. On Linux, a version keeps the same
-client-facing port across restarts as long as that port is free.`,
+With --forward, this command listens on --port in place of the application. It accepts only mTLS, applies the access
+rules enabled by 'muster enforce', and forwards each connection to the application. It probes the application's port
+until the port opens, and resumes probing only if a connection is refused.
+
+On Linux, --forward adds two safeguards. First, forwarded connections come from the machine's network address,
+because many applications trust connections from 127.0.0.1. Second, startup fails if the application also listens on
+a network interface, where callers could bypass mTLS. This is tolerated while --allow-plain admits every caller
+anyway.
+
+Use port 0 to run several versions on one machine with the same flags. If the port in --port or --forward is 0, the
+command picks a free port between 20000 and 29999, and the application must listen on the port given in $PORT. On
+Linux, each version keeps its client-facing port across restarts if that port is still free.
+
+Port 0 also works for outbound connections. With --proxy-tcp 0=postgres, the application must connect to 127.0.0.1 on
+the port given in $POSTGRES_PORT.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
   muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
   muster run shop --port 8000 --proxy-tcp 5432=postgres -- node shop.js
@@ -146,8 +161,8 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.DurationVar(&r.drain, "drain", defaultRunDrain,
 		"maximum time to wait for deregistration before forwarding SIGTERM or SIGINT")
 	settings.DurationVar(&r.shutdownDelay, "shutdown-delay", 0,
-		"extra delay between draining and signaling the process, "+
-			"for callers that cannot acknowledge a drain, such as Traefik and DNS clients")
+		"extra time to wait after the drain before signaling the process, "+
+			"so that callers such as Traefik and DNS clients can notice the deregistration")
 	cli.AllowZero(settings, "shutdown-delay")
 	settings.StringVar(&r.readyAddr, "ready-addr", "",
 		"listen `address` for HTTP readiness probes from Kubernetes, Nomad or Compose, such as :7390 (default none)")

@@ -67,14 +67,13 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 
 // describeAdmission says which callers get in through the forwarder.
 func (r *runFlags) describeAdmission() string {
-	text := fmt.Sprintf("port %d accepts only mTLS, from any service unless the access rules for %s are enforced; "+
-		"use --allow-plain to also accept plaintext during a migration",
+	text := fmt.Sprintf("port %d accepts only mTLS; any service may connect unless %s enforces its access rules; "+
+		"to also accept plaintext during a migration, use --allow-plain",
 		r.instance.Port, r.service)
 	if r.allowPlain {
-		text = fmt.Sprintf("port %d accepts any caller, including plaintext (--allow-plain), "+
-			"unless the access rules for %s are enforced; "+
-			"if the application uses a server-first protocol or its own TLS, "+
-			"only callers with an identity can reach it",
+		text = fmt.Sprintf("port %d accepts both mTLS and plaintext (--allow-plain); "+
+			"anyone may connect unless %s enforces its access rules; "+
+			"callers must still use mTLS if the application has its own TLS or a server-first protocol",
 			r.instance.Port, r.service)
 	}
 	if proxy.ForwardsFromLoopback {
@@ -98,7 +97,7 @@ func (r *runFlags) startForwarder(ctx context.Context, sdk *client.Client) (err 
 	sharesHost := host == "" || net.ParseIP(host).Equal(r.application.Addr().AsSlice())
 	if sharesHost && int(r.application.Port()) == i.Port {
 		return cli.Usagef("--forward %s conflicts with --port: the application and this command cannot listen on the "+
-			"same port; to use the same port number, set --address to a different local address", r.forward)
+			"same address and port; change one of the ports, or set --address to a different local address", r.forward)
 	}
 
 	address := net.JoinHostPort(host, strconv.Itoa(i.Port))
@@ -189,6 +188,6 @@ func (r *runFlags) exposedAddresses(listening []sockets.Socket) (exposed []strin
 }
 
 func (r *runFlags) loopbackAdvice() string {
-	return fmt.Sprintf("bind it to %s only, for example with app.listen(port, '%[1]s') in Express "+
-		"or the bind, host or listen_addresses option in other servers", r.application.Addr())
+	return fmt.Sprintf("bind it to %s only (in Express, use app.listen(port, '%[1]s'); "+
+		"in other servers, look for an option such as bind, host or listen_addresses)", r.application.Addr())
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // sharedProxyAdvice names the proxy that admits every local user.
-const sharedProxyAdvice = "to allow all local users, run 'muster proxy --identity' instead of the built-in proxy"
+const sharedProxyAdvice = "run 'muster proxy --identity' separately, which accepts all local users"
 
 // restrictToOwnUsers keeps other users of the machine from calling with the identity of the service.
 func (r *runFlags) restrictToOwnUsers(config *proxy.Config) error {
@@ -28,7 +28,7 @@ func (r *runFlags) restrictToOwnUsers(config *proxy.Config) error {
 		return nil
 	case err != nil:
 		return fmt.Errorf("the proxy cannot identify connecting users: %w; allow AF_NETLINK "+
-			"(for example, in the systemd unit's RestrictAddressFamilies) or, %s", err, sharedProxyAdvice)
+			"(for example, in the systemd unit's RestrictAddressFamilies), or %s", err, sharedProxyAdvice)
 	}
 	users := &ownUsers{known: map[int]bool{0: true, os.Geteuid(): true}, searchedAt: map[int]time.Time{}}
 	config.Admit = users.admit
@@ -54,7 +54,8 @@ func (u *ownUsers) admit(conn *net.TCPConn) error {
 		return fmt.Errorf("%w; %s", err, sharedProxyAdvice)
 	}
 	if !u.include(uid) {
-		return fmt.Errorf("user %d is neither root nor the application's user; %s", uid, sharedProxyAdvice)
+		return fmt.Errorf("user %d is neither root nor the application's user; to allow this user, %s",
+			uid, sharedProxyAdvice)
 	}
 	return nil
 }

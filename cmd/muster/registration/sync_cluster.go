@@ -23,15 +23,18 @@ func syncCluster(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "cluster NAME",
 		Short: "Make services at another site available for calls and failover",
-		Long: `Copy services from the Muster cluster at another site whenever they have no healthy local instance.
-A service that runs at both sites fails over and back automatically, and one that runs only at the remote site is always
-reachable. NAME is a name that you choose for the remote site. The copies are owned by cluster:NAME.
+		Long: `Make services at another site available to local callers. Whenever a service has no healthy local
+instance, the sync copies its instances from the remote Muster cluster into the local one, and callers connect to
+them directly. A service that runs at both sites therefore fails over and back automatically, and one that runs only
+at the remote site is always reachable. Use --dry-run to see which services can fail over.
 
-Run one sync at each site that depends on the other. The local token requires write permission on the services, and the
-remote token requires read permission. Callers connect directly to the remote instances.
+NAME is a name that you choose for the remote site. The copied instances are marked with the owner cluster:NAME.
 
-While the remote cluster cannot be read, the sync uses the last list it received. Copies have a 15-minute lease, and
-stopping the sync does not deregister them. --dry-run also shows which services are able to fail over.`,
+Run one sync at each site that depends on the other. The local token requires write permission on the services, and
+the remote token requires read permission.
+
+If the remote cluster cannot be read, the sync keeps using the last list of instances it received. Stopping the sync
+does not deregister the copied instances, but their leases expire after 15 minutes.`,
 		Example: `  muster sync cluster west --service payments --service 'search*' \
       --from west1:7300,west2:7300,west3:7300 --from-token-file west.token --from-ca-file west-ca.crt
   muster sync cluster west --remove`,
@@ -132,7 +135,7 @@ func (f *clusterFlags) listOnce(ctx context.Context, p *cli.Program, site string
 		return nil, cli.WithStatus(cli.ExitStatus(err), errors.New(strings.TrimSpace(err.Error())))
 	}
 	for _, s := range statuses {
-		p.Hintf("%s %s", s.Service, describeStatus(s, site))
+		p.Hintf("%s", describeStatus(s, site))
 	}
 	return entries, nil
 }
@@ -141,16 +144,17 @@ func describeStatus(s cluster.Status, site string) string {
 	remote := fmt.Sprintf("%s in %s", cli.CountOf(s.Remote, "instance"), site)
 	switch s.State {
 	case cluster.CanFailOver:
-		return "is served locally and can fail over to " + remote
+		return fmt.Sprintf("%s is served locally and can fail over to %s", s.Service, remote)
 	case cluster.NoFallback:
-		return fmt.Sprintf("is served locally but cannot fail over: %s has no instances to copy", site)
+		return fmt.Sprintf("%s is served locally but cannot fail over: no instances are available in %s",
+			s.Service, site)
 	case cluster.Refused:
-		return fmt.Sprintf("cannot fail over: the sync refused its instances in %s", site)
+		return fmt.Sprintf("%s cannot fail over: the sync refused to copy its instances from %s", s.Service, site)
 	case cluster.Copied:
-		return "has no healthy local instances and is served by " + remote
+		return fmt.Sprintf("%s has no healthy local instances and is served by %s", s.Service, remote)
 	case cluster.Down:
-		return fmt.Sprintf("has no healthy local instances and none to copy from %s; check the service name", site)
+		return fmt.Sprintf("%s has no healthy instances locally or in %s; check the service name", s.Service, site)
 	default:
-		return "could not be read from " + site
+		return fmt.Sprintf("%s has an unknown status: failed to read its instances from %s", s.Service, site)
 	}
 }

@@ -44,8 +44,8 @@ func (f *syncFlags) addTo(flags *pflag.FlagSet) {
 			"domain `name` to accept in the Host header of metrics requests; can be repeated")
 		f.log.AddTo(settings, "info")
 	})
-	flags.BoolVar(&f.dryRun, "dry-run", false, "print the differences between the source and the registry, then exit")
-	flags.BoolVar(&f.remove, "remove", false, "deregister the instances owned by this sync, then exit")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "print the changes that the sync would make, then exit")
+	flags.BoolVar(&f.remove, "remove", false, "deregister the instances that this sync registered, then exit")
 }
 
 func (f *syncFlags) runsOnce() bool { return f.dryRun || f.remove }
@@ -84,7 +84,7 @@ func (f *syncFlags) syncOnce(ctx context.Context, p *cli.Program, ownerName stri
 	p.Hintf("owner: %s", owner.Name)
 	expectsInstances := f.remove || !registrar.MayBeEmpty(owner.Name)
 	if len(plan) == 0 && expectsInstances {
-		p.Hintf("no instances found; if this is unexpected, check the owner and the flags")
+		p.Hintf("no instances found; if this is unexpected, check the flags and the owner name shown above")
 	}
 	return printDifference(p, files.Result{Instances: plan}, files.Options{Prune: true, DryRun: f.dryRun})
 }

@@ -17,18 +17,23 @@ import (
 )
 
 const copyHelp = `
-Copies have a 15-minute lease. Nothing is deregistered when the sync stops or the source fails. Two syncs with the same
-NAME and flags can run side by side, but each source must have its own NAME.`
+If the sync stops or cannot read from the --from address, the instances it has copied stay registered. They have a
+15-minute lease, which only a running sync renews.
+
+For redundancy, you can run two identical syncs side by side. Syncs that read from different datacenters or clusters
+must use different values for NAME.`
 
 func syncConsul(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "consul NAME",
 		Short: "Continuously copy services from Consul",
-		Long: `Copy services and their health from Consul. The sync never writes to Consul. NAME is a name that
-you choose for the datacenter at --from. The copies are owned by consul:NAME.
+		Long: `Copy service instances and their health from Consul into Muster. The sync never writes to Consul. The
+Consul token requires service:read and node:read.
 
-The Consul token requires service:read and node:read. If an instance is also registered directly in Muster with the
-same address and port, that registration replaces the copy.
+NAME is a name that you choose for the Consul datacenter. The copied instances are marked with the owner consul:NAME.
+
+If an instance is also registered directly in Muster with the same address and port, that registration replaces the
+one copied from Consul.
 ` + copyHelp,
 		Example: `  muster sync consul dc1 --service '*' --dry-run
   muster sync consul dc1 --service web --service 'pay*' --from https://consul.internal:8501 \
@@ -53,16 +58,21 @@ func syncKubernetes(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubernetes NAME",
 		Short: "Continuously copy the Pods of labeled Kubernetes Services",
-		Long: `Copy the Pods of every Service that has a muster.service label, in all namespaces. NAME is a name
-that you choose for the Kubernetes cluster. The copies are owned by kubernetes:NAME.
+		Long: `Register the Pods behind Kubernetes Services as instances in Muster. The sync covers every Service
+that has a muster.service label, in all namespaces. It reads these labels:
 
   muster.service      name of the service in Muster
   muster.port         Service port name or Pod port number; required if the Service has multiple ports
   muster.meta.KEY     metadata, such as muster.meta.version
 
-A Pod is registered when it first becomes ready, marked unhealthy while it is not ready, and deregistered when it starts
-terminating. The Kubernetes token must be able to list and watch endpointslices. When running in a Pod, the sync uses
-the Pod's service account. It does not read kubeconfig files.
+NAME is a name that you choose for the Kubernetes cluster. The copied instances are marked with the owner
+kubernetes:NAME.
+
+A Pod is registered when it first becomes ready, marked unhealthy while it is not ready, and deregistered when it
+starts terminating.
+
+The Kubernetes token must be able to list and watch endpointslices. When running in a Pod, the sync uses the Pod's
+service account. It does not read kubeconfig files.
 ` + copyHelp,
 		Example: `  muster sync kubernetes prod
   kubectl label service payments muster.service=payments muster.meta.version=2.4
@@ -104,7 +114,7 @@ func copyCommand(p *cli.Program, cmd *cobra.Command, source copySource) *cobra.C
 	cmd.Flags().SortFlags = false
 	cli.AddSettings(cmd.Flags(), func(settings *pflag.FlagSet) {
 		f.addServiceFlag(settings, source.servicesHelp)
-		settings.StringVar(&f.from.URL, "from", "", "`URL` of the source ("+source.fromHelp+")")
+		settings.StringVar(&f.from.URL, "from", "", "`URL` to copy instances from ("+source.fromHelp+")")
 		addSourceFileFlags(settings, &f.from.TokenFile, &f.from.CAFile)
 	})
 	f.addTo(cmd.Flags())
@@ -117,8 +127,8 @@ func (f *syncFlags) addServiceFlag(settings *pflag.FlagSet, note string) {
 }
 
 func addSourceFileFlags(settings *pflag.FlagSet, tokenFile, caFile *string) {
-	settings.StringVar(tokenFile, "from-token-file", "", "`file` containing the token used to read the source")
-	settings.StringVar(caFile, "from-ca-file", "", "`file` containing the CA certificate used to verify the source")
+	settings.StringVar(tokenFile, "from-token-file", "", "`file` containing the token for the server at --from")
+	settings.StringVar(caFile, "from-ca-file", "", "`file` containing the CA certificate of the server at --from")
 }
 
 func (f *copyFlags) run(ctx context.Context, p *cli.Program, source copySource, name string) error {

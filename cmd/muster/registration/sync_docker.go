@@ -35,8 +35,8 @@ func syncDocker(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "docker",
 		Short: "Keep labeled Docker or Podman containers registered",
-		Long: `Keep containers that have a muster.service label registered. Run one sync on each host. Set
-DOCKER_HOST to select the container engine, for example unix:///run/podman/podman.sock.
+		Long: `Register every container that has a muster.service label, and keep the registrations up to date. The
+sync reads these labels:
 
   muster.service      name of the service
   muster.port         port inside the container; required unless the container exposes exactly one
@@ -45,10 +45,14 @@ DOCKER_HOST to select the container engine, for example unix:///run/podman/podma
   muster.meta.KEY     metadata, such as muster.meta.version
   muster.zone, muster.weight, muster.check-http   same as the corresponding 'muster register' flags
 
-A container is registered when it first becomes healthy. Health is taken from its HEALTHCHECK; a container without one
-is healthy as long as it is running. Instances have a 30-second lease, and stopping the sync does not deregister them,
-so it is safe to restart. If the engine keeps failing for two minutes, the sync exits with an error, so run it under a
-supervisor that restarts it.`,
+A container is registered when it first becomes healthy. Health is taken from its HEALTHCHECK; a container without
+one is healthy as long as it is running.
+
+Run one sync on each host. To select the container engine, set DOCKER_HOST, for example to
+unix:///run/podman/podman.sock.
+
+Run the sync under a supervisor that restarts it, because it exits with an error if the engine keeps failing for two
+minutes. Restarts are safe: stopping the sync does not deregister the instances, and their leases last 30 seconds.`,
 		Example: `  muster sync docker
   docker run -p 8080 -l muster.service=payments -l muster.meta.version=2.4 payments
   muster sync docker --dry-run`,
@@ -82,8 +86,8 @@ func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.StringVar(&f.address, "address", "",
 		"address that callers use to reach this host (default the local address used to reach the nodes)")
 	settings.StringVar(&f.hostName, "host-name", "",
-		"host name used in the instances' owner; must differ between engines on the same host "+
-			"(default the engine's host name)")
+		"name that marks the instances as belonging to this container engine; "+
+			"each engine on a host requires its own (default the engine's host name)")
 }
 
 // identify sets the name and the address of an engine, unless flags have set them.

@@ -37,7 +37,8 @@ func awaitRollout(ctx context.Context, p *cli.Program, service, version string) 
 			fmt.Fprintln(p.Stderr, "waiting for a", missing)
 		}
 		if time.Now().After(deadline) {
-			const format = "no %s appeared within %s; see 'muster why %s', or increase --timeout if it is slow to start"
+			const format = "no %s appeared within %s; see 'muster why %s', " +
+				"or increase --timeout if the instances are slow to start"
 			return r, fmt.Errorf(format, missing, registry.Duration(p.Connection.Timeout), service)
 		}
 		concurrent.Sleep(ctx, pollInterval) // After Ctrl-C, the next request fails.

@@ -23,8 +23,8 @@ func Rollout(p *cli.Program) *cobra.Command {
 			`Reject a version, so that it receives traffic only if no other version is healthy. The command fails if
 no other accepted version can take over the traffic. It does not stop any instances.`),
 		rolloutAction(p, api.RolloutPromote, "Accept a version immediately, even if it was rolled back",
-			`Accept the canary or a rejected version without waiting for a comparison. Its instances then receive
-their full share of traffic.`),
+			`Accept the canary or a rejected version immediately, without comparing it to the baseline. Its
+instances then receive their full share of traffic.`),
 		rolloutAction(p, api.RolloutRetry, "Retry the rollout of a rejected version",
 			"Clear the rejection of a version. A new rollout starts as soon as it has a healthy instance."))
 }
@@ -37,9 +37,9 @@ func rolloutEnable(p *cli.Program) *cobra.Command {
 		Long: `Enable automatic rollouts, or change their duration. The versions that are currently running are accepted
 and form the baseline. An instance's version is taken from its 'version' metadata key.
 
-Once rollouts are enabled, the first healthy instance of a new version starts one. This canary receives at most 5% of
-traffic for the first quarter of the duration, and its normal share after that. It is rolled back if it has a higher
-failure rate than the baseline, is twice as slow, or crashes.
+From then on, a rollout starts as soon as a new version has a healthy instance. The new version, called the canary,
+receives at most 5% of traffic for the first quarter of the duration, and its normal share after that. It is rolled back
+if it has a higher failure rate than the baseline, is twice as slow, or crashes.
 
 Muster does not start or stop instances. However, 'muster run' and the SDK do not report a canary instance as ready
 until its version is accepted, so a deployment tool that waits for readiness stops at a bad version.
@@ -70,13 +70,13 @@ func hintBeforeEnabling(p *cli.Program, s cli.Service) {
 	_, hasUnversioned := s.Healthy[""]
 	switch {
 	case len(s.Healthy) == 0:
-		p.Hintf("warning: %s has no instances, so its first version will be accepted without a comparison",
+		p.Hintf("warning: %s has no instances, so its first version will be accepted without a canary rollout",
 			s.Policy.Service)
 	case hasUnversioned:
 		p.Hintf("warning: instances without a version do not trigger rollouts; set one with --meta version=VERSION")
 	case len(s.Healthy) > 1 && s.Policy.RolloutDuration() == 0 && len(s.Policy.Split) == 0:
-		p.Hintf("warning: %d versions are running, and all of them will be accepted without a comparison; "+
-			"reject a bad one with 'muster rollout abort %s VERSION'", len(s.Healthy), s.Policy.Service)
+		p.Hintf("warning: %d versions are running, and all of them will become the baseline; "+
+			"to reject a version, run 'muster rollout abort %s VERSION'", len(s.Healthy), s.Policy.Service)
 	}
 }
 
@@ -84,8 +84,9 @@ func rolloutDisable(p *cli.Program) *cobra.Command {
 	return &cobra.Command{
 		Use:   "disable SERVICE",
 		Short: "Disable automatic rollouts",
-		Long: `Disable automatic rollouts. This ends any rollout in progress, releases all held instances and discards
-all verdicts. Every healthy instance then receives traffic again, including instances of rejected versions.`,
+		Long: `Disable automatic rollouts. This ends any rollout in progress and discards the record of which versions
+were accepted or rejected. Instances that were waiting for their version to be accepted become ready. Every healthy
+instance then receives traffic again, including instances of rejected versions.`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -98,7 +99,8 @@ all verdicts. Every healthy instance then receives traffic again, including inst
 				}
 				for _, r := range s.Policy.Rollouts {
 					if !r.State.Accepted() && s.Healthy[r.Version] > 0 {
-						p.Hintf("warning: version %q was not accepted but will now receive full traffic", r.Version)
+						p.Hintf("warning: version %q was not accepted but will now receive its full share of traffic",
+							r.Version)
 					}
 				}
 				return setAutoRollout(cmd.Context(), p, s.Policy, 0, func(*registry.Policy) string { return text })
@@ -150,10 +152,12 @@ func rolloutStatus(p *cli.Program) *cobra.Command {
 		Long: `Show the progress of a version's rollout until the version is accepted or rejected. If no version is
 given, follow the latest rollout. The command is read-only, so interrupting it does not affect the rollout.
 
-The exit status is 0 if the version is accepted, 1 if it is rejected, and 3 if automatic rollouts are disabled. It is 8
-if the command is interrupted, or if no healthy instance of the version appears within --timeout, even if the version
-was accepted earlier. Once the rollout is running, --timeout no longer applies, and the command keeps waiting even
-during a cluster outage.
+--timeout limits how long the command waits for a healthy instance of the version to appear. This also applies to a
+version that was accepted earlier. Once the rollout is running, the command waits indefinitely, even during a cluster
+outage.
+
+The exit status is 0 if the version is accepted, 1 if it is rejected, 3 if automatic rollouts are disabled, and 8 if the
+command times out or is interrupted.
 
 With -o json and no version, the command prints the latest rollout immediately and exits with 0, whatever its state.`,
 		Example: `  muster rollout status payments 2.4 --timeout 5m
@@ -172,7 +176,7 @@ With -o json and no version, the command prints the latest rollout immediately a
 			case err == nil, isRejected:
 				return err
 			case cmd.Context().Err() != nil:
-				err = errors.New("interrupted before the verdict; nothing was changed, so any rollout will continue")
+				err = errors.New("interrupted before the version was accepted or rejected; the rollout is not affected")
 			case cli.ExitStatus(err) != cli.ExitFailed:
 				return err
 			}

@@ -28,7 +28,9 @@ func Split(p *cli.Program) *cobra.Command {
 		Short: "Show or set the traffic split between versions of a service",
 		Long: `Set the share of traffic that each version of a service receives, in steps of 0.01 percent. An instance's
 version is taken from its 'version' metadata key. Versions that are not listed in the split share the remaining
-traffic. Existing shares of other versions, and all other policy fields, are left unchanged. The command waits up to
+traffic.
+
+The command changes only the shares that you specify, and leaves the rest of the policy as it is. It waits up to
 5 seconds for callers to acknowledge the change.
 
 If a version has no healthy instances, its share goes to the other versions. A version set to 0 receives no traffic

@@ -245,7 +245,7 @@ function explain({preserved, reason, output, ttl, hold_time: holdTime}) {
   if (preserved) return `${output}; kept in discovery because too many instances in the same service and zone are timing out at once`;
   if (reason === 'partly_reachable') return `partly reachable: ${output}`;
   if (reason === 'ttl_expired') return `TTL expired: no heartbeat for ${ttl}`;
-  if (reason === 'damped') return `damped: the instance is flapping and will return to service after passing its checks for ${holdTime}`;
+  if (reason === 'damped') return `damped: the instance is flapping and stays out of discovery until its checks have passed for ${holdTime}`;
   return output;
 }
 

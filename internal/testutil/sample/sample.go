@@ -1,5 +1,5 @@
 // Package sample provides sample instances and operations for tests. It also enumerates the fields
-// of instances and policies, so that tests can report every place that does not yet handle a new
+// of instances and policies, so that tests can detect code that fails to handle a newly added
 // field.
 package sample
 

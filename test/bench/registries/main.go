@@ -1,8 +1,9 @@
-// Registries benchmarks Muster against etcd, Consul and the lower bound set by Raft and net/http.
-// With -growth, it measures how Muster scales with the number of instances and read replicas. With
-// -clients, it starts thousands of SDK clients. With -consul-api, it sends the same Consul API
-// requests and DNS queries to Muster and Consul. It requires Linux and must be run from the
-// repository root.
+// Registries benchmarks Muster against etcd and Consul, and against a minimal server that measures
+// the cost of Raft and net/http alone. It requires Linux and must be run from the repository root.
+//
+// Flags select other benchmarks. With -growth, it measures how Muster scales with the number of
+// instances and read replicas. With -clients, it starts thousands of SDK clients. With -consul-api,
+// it sends the same Consul API requests and DNS queries to Muster and Consul.
 //
 // To build the binaries and run it, use `make bench-registries`, `make bench-growth`, `make
 // bench-clients` or `scripts/long.sh consul`. The report templates describe the methodology.

@@ -1,5 +1,6 @@
-// Command consul stands in for the Consul binary in the test suite of Consul's Go client. It runs
-// the muster binary found in PATH and forwards requests and responses unchanged.
+// Command consul replaces the real Consul binary so that the test suite of Consul's Go client can
+// run against Muster. It runs the muster binary found in PATH and forwards requests and responses
+// unchanged.
 package main
 
 import (
