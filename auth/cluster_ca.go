@@ -187,7 +187,7 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	ca := &CA{dir: dir, trusted: encodeCertificates(certificates)}
 	ca.certificate, ca.key = certificateOfKey(certificates, key)
 	if ca.certificate == nil {
-		return nil, fmt.Errorf("%s is not an unencrypted private key matching a CA certificate in %s",
+		return nil, fmt.Errorf("%s must contain the unencrypted private key of a CA certificate in %s",
 			keyPath, certificatePath)
 	}
 	identity, _ := IdentityOf(ca.certificate) // A CA made by another tool has no identity.

@@ -79,7 +79,7 @@ func (d *NodeDir) parseServicesCA(certificates, key []byte, clusterCAs []*x509.C
 
 	issuer, parsedKey := certificateOfKey(trusted, key)
 	if issuer == nil {
-		return nil, fmt.Errorf("%s is not an unencrypted private key matching a CA certificate in %s",
+		return nil, fmt.Errorf("%s must contain the unencrypted private key of a CA certificate in %s",
 			d.file(ServicesKeyFile), path)
 	}
 	return &servicesCA{

@@ -12,10 +12,10 @@
 // half-open and admits a limited number of probe calls, whose outcomes either close the breaker or
 // reopen it.
 //
-// An outcome counts only if the breaker has not changed state since the call began, because a late
-// outcome may describe a service that has since restarted.
+// If the breaker changes state during a call, the outcome of that call is ignored. Such an outcome
+// may be out of date, for example because the service has since restarted.
 //
-// The breaker can recover no matter how a call ends. If the function panics or calls
-// [runtime.Goexit], the call counts as a failure. A probe that never returns counts as failed after
+// A call that never returns cannot leave the breaker stuck. If the function panics or calls
+// [runtime.Goexit], the call counts as a failure. A probe that hangs counts as failed after
 // [Config].ProbeLease.
 package breaker

@@ -166,7 +166,7 @@ func (c *cache) stopWaiting(s *cachedService) {
 		if s.state == joining {
 			s.state = overdue
 			s.wakeWatchers()
-			c.markStale(fmt.Errorf("no node returned the instances of %q within %s", s.name, joinTimeout))
+			c.markStale(fmt.Errorf("failed to load instances of %q: timed out after %s", s.name, joinTimeout))
 		}
 	})
 }

@@ -51,8 +51,8 @@ var (
 	// by another cluster. The next snapshot may be older than the previous one.
 	ErrClusterReset = errors.New("client: cluster was restored from older data or replaced")
 
-	// ErrTooManyServices is returned when the client is already watching the maximum number of
-	// services that one stream can carry.
+	// ErrTooManyServices is returned when the client has reached the limit on the number of
+	// services that it can watch at once.
 	ErrTooManyServices = errors.New("client: too many watched services")
 
 	// ErrTooLarge indicates that the instance list of a service is too large for the client. For a
@@ -60,10 +60,12 @@ var (
 	// are not affected.
 	ErrTooLarge = apiclient.ErrTooLarge
 
-	// ErrOtherCluster is returned when the only nodes that respond belong to a different cluster.
-	// If an address in [Config.Addrs] keeps responding as part of that cluster for 30 seconds, the
-	// client switches to the new cluster. It switches immediately if the new cluster was recovered
-	// from the original one.
+	// ErrOtherCluster is returned when all reachable nodes belong to a different cluster than the
+	// one the client has been using.
+	//
+	// The client switches to the new cluster once an address in [Config.Addrs] has served that
+	// cluster for 30 seconds. If the new cluster was created by recovering the old one, the client
+	// switches immediately.
 	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
 
@@ -152,8 +154,8 @@ func New(config Config) (*Client, error) {
 // [ErrClosed], and any pending dials and requests are canceled. Close does not deregister
 // instances; their leases simply expire. To deregister an instance, use [Registration.Close].
 //
-// Drains do not wait for a closed client, so stop sending traffic to discovered instances before
-// calling Close. The returned error is always nil.
+// Stop sending traffic to discovered instances before calling Close, because a draining instance
+// does not wait for closed clients. The returned error is always nil.
 func (c *Client) Close() error {
 	c.endWatch()
 	c.cache.mu.Lock() // so that Listener starts no goroutine after this

@@ -29,8 +29,9 @@ type Config struct {
 	// The scheme defaults to HTTP, or to HTTPS if CAFile or TLSDir is set. An address may also
 	// point to a load balancer and include a path prefix, as in https://tools.example/muster.
 	//
-	// List every node that should share the load, including read replicas. The client discovers the
-	// other nodes automatically, but uses them for watches only if the listed nodes fail.
+	// To spread the load of watches, list all the nodes that should serve them, including read
+	// replicas. The client discovers unlisted nodes automatically, but sends watches to them only
+	// if the listed nodes fail.
 	//
 	// If Addrs is empty, the client uses the comma-separated list in the MUSTER_ADDR environment
 	// variable, or 127.0.0.1:7300 if that is not set.
@@ -40,9 +41,10 @@ type Config struct {
 	// random, which spreads clients across the nodes.
 	InOrder bool
 
-	// Token is the token secret used to authenticate to a secure cluster. TokenFile is the path of
-	// a file that contains the secret, and is reloaded when it changes. The two are mutually
-	// exclusive. When a token is used, all non-loopback addresses must use HTTPS.
+	// Token is the secret used to authenticate to a secure cluster. Alternatively, set TokenFile to
+	// the path of a file that contains the secret. The file is reloaded when it changes. Token and
+	// TokenFile are mutually exclusive. When a token is used, all non-loopback addresses must use
+	// HTTPS.
 	//
 	// If Token, TokenFile and TLSDir are all empty, the client uses the MUSTER_TOKEN_FILE
 	// environment variable, falling back to MUSTER_TOKEN.
@@ -70,19 +72,19 @@ type Config struct {
 	// memory.
 	IdentityDir string
 
-	// RejectPlaintext makes [Client.Listener] always reject plaintext connections. By default, they
-	// are rejected only when the service's access rules are enforced. It requires Identity to be
-	// set.
+	// RejectPlaintext makes [Client.Listener] always reject plaintext connections. By default, the
+	// listener rejects them only while the service's access rules are enforced. RejectPlaintext
+	// requires Identity to be set.
 	RejectPlaintext bool
 
-	// Name identifies this client in drain results, which list the clients that did not acknowledge
-	// a deregistration. It must be at most 128 bytes long. The default is built from the host name,
-	// the process ID and a random suffix.
+	// Name identifies this client to the registry. If the client fails to acknowledge a drain,
+	// [DrainError] reports it under this name. Name must be at most 128 bytes long. The default is
+	// built from the host name, the process ID and a random suffix.
 	Name string
 
-	// Caller is the name that the registry shows for this application when it lists who calls or
-	// watches a service. It must be a valid service name. It defaults to Identity, then to the
-	// first service that the client registers, and finally to the name of the executable.
+	// Caller is the name under which this application appears in the registry's lists of callers
+	// and watchers. It must be a valid service name. The default is Identity, if set. Otherwise it
+	// is the first service that the client registers, or else the name of the executable.
 	Caller string
 
 	// CacheFile is the path of a file in which the cache is persisted, so that the application can

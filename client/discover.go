@@ -17,9 +17,9 @@ import (
 // The first call for a service starts a watch and waits for the instances to arrive. Later calls
 // are served from the cache; see [Config.Linger]. The result reflects the client's own writes.
 //
-// If no node responds, Discover returns the cached instances; [Client.Age] reports how old they
-// are. If the cache does not yet include one of the client's own writes, Discover tries every node
-// before it falls back to the cache.
+// If no node responds, Discover returns the cached instances, and [Client.Age] reports how old they
+// are. In that case the result may be missing the client's recent writes. Discover returns such an
+// incomplete result only after trying every node.
 //
 // Discover returns [registry.ErrServiceNotFound] if the service has no instances, and
 // [registry.ErrNoHealthyInstances] if none of them is healthy. If the context deadline or
@@ -83,7 +83,7 @@ func (c *Client) awaitData(ctx context.Context, service string) (*serviceData, e
 	if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("%w: %w", fault.ErrTimeout, err)
 	}
-	return nil, fmt.Errorf("no node returned the instances of %q: %w", service, err)
+	return nil, fmt.Errorf("failed to load instances of %q: %w", service, err)
 }
 
 // askNode reads instances from a node. Later reads from the cache are not older.
@@ -121,8 +121,8 @@ type readOptions apiclient.Query
 // completed before the call. The node must contact the leader, so the read requires a quorum.
 func Linearizable() ReadOption { return func(q *readOptions) { q.Linearizable = true } }
 
-// MaxStale limits how stale the result may be. The read must be served by a node whose state was
-// confirmed by the leader within the given duration.
+// MaxStale limits how stale the result may be. A node may serve the read only if it has confirmed
+// with the leader, within the given duration, that its state is current.
 func MaxStale(age time.Duration) ReadOption { return func(q *readOptions) { q.MaxStale = age } }
 
 // Tag selects instances that have the given tag. If it is used more than once, an instance must

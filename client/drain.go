@@ -34,18 +34,19 @@ type DrainError struct {
 
 func (e *DrainError) Error() string {
 	if e.Err != nil {
-		return "instance deregistered, but could not confirm that clients have seen the change: " + e.Err.Error()
+		return "instance was deregistered, but clients may not have seen the change: " + e.Err.Error()
 	}
-	return fmt.Sprintf("instance deregistered, but %s did not acknowledge the change (%d acknowledged)",
+	return fmt.Sprintf("instance deregistered, but %s did not acknowledge the change (acknowledgements received: %d)",
 		strings.Join(e.Unconfirmed, ", "), e.Confirmed)
 }
 
 // Unwrap returns e.Err.
 func (e *DrainError) Unwrap() error { return e.Err }
 
-// Drain stops the heartbeats, deregisters the instance, and waits for the clients that are watching
-// the service to acknowledge the deregistration. From then on, no client that uses this package
-// picks the instance. Drain does not wait for watches that never send acknowledgements.
+// Drain takes the instance out of service gracefully. It stops the heartbeats and deregisters the
+// instance. It then waits for the clients that are watching the service to acknowledge the change.
+// Once Drain succeeds, clients that use this package no longer pick the instance. Drain does not
+// wait for watchers that do not use acknowledgements.
 //
 // Earlier calls may still be in flight, so shut the server down gracefully after Drain returns.
 //

@@ -14,10 +14,11 @@ import (
 // [registry.Unhealthy] stays registered but is excluded from discovery. Report blocks until the
 // registry accepts the report or ctx is done; see also [Config.Timeout].
 //
-// The client resends the latest report whenever it has to re-register the instance. If Report
-// returns an error, the client keeps retrying in the background. It does not retry an invalid
-// report, and it stops once the registration or the client is closed. The report stops applying
-// when another process takes over the instance.
+// The client resends the latest report whenever it re-registers the instance. If another process
+// takes over the instance, the report no longer applies.
+//
+// If Report fails, the client keeps retrying in the background until the registration or the client
+// is closed. Invalid reports are not retried.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
 	g, name := r.owner.group, r.owner.name
 	ctx, end := g.tracer.start(ctx, "muster.Report", name.Service, name.ID)

@@ -9,17 +9,20 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// HoldError indicates that an instance is not ready because of a rollout: its version is either
-// still being evaluated as the canary or has been rejected. See [Registration.AwaitReady].
+// HoldError indicates that a rollout is preventing an instance from becoming ready. Either the
+// instance's version is still being evaluated as the canary, or the rollout has rejected that
+// version. See [Registration.AwaitReady].
 type HoldError struct {
 	Service string
 	Version string
 	State   registry.RolloutState // [registry.RolloutRunning] or [registry.RolloutRolledBack]
 
-	// Pending reports whether the instance can still become ready without operator intervention, in
-	// which case a supervisor should keep waiting. It is true if the instance is healthy and runs
-	// the canary version. It is also true if the instance is healthy and runs a rejected version,
-	// but the baseline has no healthy instances.
+	// Pending reports whether the instance can still become ready without operator intervention. If
+	// so, a supervisor should keep waiting. Pending is true for a healthy instance in two cases:
+	//
+	//   - The instance runs the canary version.
+	//   - The instance runs a rejected version, but may be needed as a last resort because the
+	//     baseline has no healthy instances.
 	Pending bool
 
 	// Elapsed is how far the rollout has progressed, and Duration is its total length. Both are 0

@@ -17,13 +17,13 @@ const cachedNodesWait = 3 * time.Second
 // a container with published ports, configure the address explicitly instead. If the address can
 // change, see [Client.AwaitAddressChange].
 //
-// If [Config.Addrs] contains only loopback addresses, LocalAddress asks a node for the advertised
-// addresses of all nodes, and returns the source address for reaching those. The result is
-// therefore a loopback address only if the whole cluster runs on loopback.
+// The result is a loopback address only if the whole cluster runs on loopback. If [Config.Addrs]
+// contains only loopback addresses, LocalAddress fetches the advertised addresses of the nodes and
+// uses the route to those addresses instead.
 //
-// The advertised addresses are cached and persisted in [Config.CacheFile]. LocalAddress uses the
-// cached addresses if the request fails or takes more than 3 seconds. If none are cached, the
-// 3-second limit does not apply, and a failed request results in an error.
+// The advertised addresses are cached in memory and in [Config.CacheFile]. LocalAddress falls back
+// to the cache if fetching them fails or takes more than 3 seconds. If the cache is empty,
+// LocalAddress waits for the fetch to finish and returns any error.
 func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	return apiclient.LocalAddress(ctx, c.config.Addrs, c.advertisedAddresses)
 }

@@ -16,26 +16,28 @@ import (
 // rulesRetryDelay is the delay before a listener asks again for room on a stream that was full.
 const rulesRetryDelay = 10 * time.Second
 
-// Listener wraps l in a listener that terminates mTLS. It presents the certificate of the service
-// named by [Config.Identity] and applies that service's access rules. Serve HTTP, gRPC or any other
-// protocol on it without adding TLS. Closing the returned listener closes l. If the client has no
-// identity, Listener returns l unchanged.
+// Listener wraps l in a listener that terminates mTLS for the service named by [Config.Identity].
+// The listener presents the service's certificate and applies the service's access rules, which
+// specify who may call it. Serve HTTP, gRPC or any other protocol on the listener without adding
+// TLS. Closing the listener closes l. If Config.Identity is not set, Listener returns l unchanged.
 //
-// The listener also accepts plaintext connections, unless the rules are enforced or
-// [Config.RejectPlaintext] is set. It tells plaintext from mTLS by the first byte that the caller
-// sends. As a result, callers without mTLS cannot connect if the server sends the first message or
+// The listener also accepts plaintext connections, unless [Config.RejectPlaintext] is set or
+// enforcement is turned on for the access rules. To detect plaintext, the listener waits for the
+// caller's first byte. Callers without mTLS therefore cannot connect if the server speaks first or
 // uses its own TLS.
 //
-// The listener accepts no connections until it has both its certificate and the access rules. When
-// the rules change, it closes any connections that are no longer allowed. After [Client.Close], it
-// keeps applying the last known rules.
+// No connections are accepted until the certificate and the access rules have been loaded. When the
+// rules change, the listener closes any connections that are no longer allowed. After
+// [Client.Close], the last known rules stay in effect.
 //
-// Calling Listener also affects the instances of that service that the client registers, including
-// those registered earlier. The client sets [registry.Instance.Identity] on them, registers them
-// only when the listener is ready, and suspends their heartbeats while the certificate is expired.
+// Calling Listener also changes how this client registers instances of the service:
 //
-// Accepted connections are not of type [net.TCPConn], and the local address of a TLS connection is
-// not a [net.TCPAddr]; see [CallerAt].
+//   - The client sets [registry.Instance.Identity], even on instances that are already registered.
+//   - Registration waits until the listener is ready.
+//   - Heartbeats are suspended if the certificate expires, and resume once it is renewed.
+//
+// Accepted connections are not of type [net.TCPConn]. The local address of a TLS connection is not
+// a [net.TCPAddr], because it also carries the caller's identity; see [CallerAt].
 func (c *Client) Listener(l net.Listener) net.Listener {
 	id := c.identity
 	if id == nil {
@@ -58,8 +60,9 @@ func (c *Client) Listener(l net.Listener) net.Listener {
 	return c.registrations.listener.Load().Listen(l)
 }
 
-// CallerOf returns the name of the service that sent r to a [Client.Listener], as authenticated by
-// its certificate. It returns "" for callers without an identity and for health checks.
+// CallerOf returns the name of the service that sent r. The name comes from the caller's verified
+// certificate, so r must have been received through a [Client.Listener]. CallerOf returns "" for
+// health checks and for callers without a certificate.
 func CallerOf(r *http.Request) string {
 	local, _ := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	return CallerAt(local)

@@ -8,12 +8,17 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// CacheError returns an error that describes why the cached instances of a service may be stale and
-// how old they are. It returns nil while the cache is in sync with the registry. Packages lb, mesh
-// and grpcresolver add this error to the errors of failed calls.
+// CacheError returns an error if the cached instances of a service may be stale, and nil if the
+// cache is in sync with the registry. The error includes the cause and the age of the cached data.
+// When a call fails, the lb, mesh and grpcresolver packages include this error in the one they
+// return.
 //
-// If only this service is affected, the error matches [ErrForbidden] or [ErrTooLarge]. Otherwise it
-// matches [ErrUnreachable], and also [ErrUnauthorized] if the token was rejected.
+// The error matches one of the following:
+//
+//   - [ErrForbidden] if the token is not allowed to read the service.
+//   - [ErrTooLarge] if the service exceeds the client's size limit.
+//   - [ErrUnreachable] in all other cases. If the registry rejected the token, the error also
+//     matches [ErrUnauthorized].
 func (c *Client) CacheError(service string) error {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()

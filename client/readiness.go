@@ -22,37 +22,46 @@ const (
 var (
 	errNotRegistered    = errors.New("instance is not registered yet")
 	errNoCheckResult    = errors.New("waiting for the first result of a health check")
-	errSkippedByCallers = errors.New("access rules are enforced, so callers skip instances without mTLS")
+	errSkippedByCallers = errors.New("instance does not use mTLS, which the enforced access rules require")
 )
 
 // AwaitReady blocks until the instance is ready, so that a rolling update can move on to the next
-// instance. An instance is ready when it is registered, healthy, reachable under the access rules
-// of its service, and not held back by a rollout. Call AwaitReady once, after the server has
-// started accepting requests, and signal readiness to systemd or Kubernetes when it returns nil.
+// instance. Call it once, after the server has started accepting requests. When it returns nil,
+// signal readiness to systemd or Kubernetes. It returns an error only if ctx is done or if the
+// registration or the client is closed. Once AwaitReady has succeeded, later calls return
+// immediately.
 //
-// With automatic rollouts, an instance is held back while its version is being evaluated as the
-// canary, or if its version has been rejected. Such an instance stays registered and receives its
-// share of the traffic, but is not ready. A deployment tool that waits for readiness therefore
-// stops at the first instance of a bad version. An instance is not held back in the following
-// cases:
+// An instance is ready when all of the following are true:
 //
-//   - It starts in maintenance.
-//   - Its version was rejected, but the baseline has had no healthy instances for
-//     [registry.RolloutGracePeriod]. Without this exception, a fleet that runs only the rejected
-//     version could never start.
-//   - It has been ready before. Later calls to AwaitReady return immediately.
+//   - It is registered and healthy.
+//   - It is reachable under its service's access rules.
+//   - It is not held back by a rollout (see below).
 //
-// AwaitReady also returns nil if the registry has been down for 5 seconds, because callers may
-// still have the instance in their caches. There are two exceptions, in which AwaitReady keeps
-// waiting: the instance was already being held back, or it is registered but the client has not
-// read the state of its rollout yet. Rejected credentials do not count as an outage.
+// If onWait is not nil, AwaitReady calls it at least every 4 seconds with the reason for the wait.
+// onWait runs in the calling goroutine.
 //
-// If onWait is not nil, it is called with the reason why the instance is not ready. This happens
-// after each poll, at least every 4 seconds. While a rollout is holding the instance back, the
-// reason is a [*HoldError]. onWait runs in the calling goroutine.
+// # Rollouts
 //
-// AwaitReady keeps waiting even if the version is rejected, because an operator can still promote
-// it. It returns an error only if ctx is done or if the registration or the client is closed.
+// An automatic rollout evaluates a new version as a canary, and then promotes or rejects it. Until
+// the version is promoted, its instances are held back: they stay registered and receive their
+// share of the traffic, but are not ready. A rolling update therefore stops at the first instance
+// of a bad version. AwaitReady keeps waiting even after a rejection, because an operator can still
+// promote the version. While the instance is held back, onWait receives a [*HoldError].
+//
+// An instance is not held back if it starts in maintenance. An instance of a rejected version is
+// also released once the baseline (the established version) has had no healthy instances for
+// [registry.RolloutGracePeriod]. Otherwise, a fleet running only the rejected version could never
+// start.
+//
+// # Registry outages
+//
+// If the registry has been down for 5 seconds, AwaitReady returns nil, because callers may still
+// have the instance in their caches. An authentication failure does not count as an outage.
+// AwaitReady keeps waiting through an outage in two cases:
+//
+//   - The instance was already being held back.
+//   - The instance is registered with a version, but the client does not know yet whether a rollout
+//     is holding it back.
 func (r *Registration) AwaitReady(ctx context.Context, onWait func(reason error)) error {
 	ctx, release := r.owner.group.untilClosed(ctx)
 	defer release()

@@ -17,9 +17,9 @@ import (
 // DefaultTTL is the lease TTL used when neither the instance nor [WithTTL] specifies one.
 const DefaultTTL = 15 * time.Second
 
-// DefaultDeregisterAfter is how long an instance stays registered after its lease expires, unless
-// the instance or [WithDeregisterAfter] specifies otherwise. It is long enough that an instance
-// that crashes on Friday is still listed on Monday.
+// DefaultDeregisterAfter is how long an instance stays registered by default after its lease
+// expires. It is long enough to cover a weekend, so an instance that crashes on Friday is still
+// listed on Monday. Override it in the instance's lease or with [WithDeregisterAfter].
 const DefaultDeregisterAfter = 72 * time.Hour
 
 // RegisterOption configures a call to [Client.Register].
@@ -37,9 +37,8 @@ func WithTTL(ttl time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.TTL = registry.Duration(ttl) }
 }
 
-// WithDeregisterAfter sets how long the registry waits after the lease expires, for example because
-// of a crash, before it deregisters the instance. Zero means [DefaultDeregisterAfter]. The maximum
-// is one year.
+// WithDeregisterAfter sets how long the instance stays registered after its lease expires, as
+// happens when the process crashes. Zero means [DefaultDeregisterAfter]. The maximum is one year.
 func WithDeregisterAfter(d time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.DeregisterAfter = registry.Duration(d) }
 }
@@ -51,9 +50,9 @@ func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
 }
 
-// AsStandby is like [InBackground], but never replaces another client's registration of the same
-// instance. If such a registration exists, this one waits in the [Superseded] state until the other
-// client is gone.
+// AsStandby is like [InBackground], but never takes over an instance from another client. If
+// another client has already registered the same instance, the new [Registration] waits in the
+// [Superseded] state until that client is gone.
 func AsStandby() RegisterOption {
 	return func(o *registerOptions) {
 		o.background = true
@@ -62,8 +61,8 @@ func AsStandby() RegisterOption {
 }
 
 // Register registers an instance and keeps it registered until [Registration.Close] or
-// [Registration.Drain] is called. The client sends heartbeats, and re-registers the instance if the
-// registry loses it or its definition is overwritten.
+// [Registration.Drain] is called. The client sends heartbeats in the background. If the instance
+// goes missing from the registry or is overwritten, the client registers it again.
 //
 // Register blocks until the registration is acknowledged, retrying until ctx is done. If it returns
 // an error, the client rolls back any write that may have been applied. An application that must be
@@ -72,11 +71,12 @@ func AsStandby() RegisterOption {
 // Calling Register again with the same service and ID updates the instance and returns the same
 // [Registration]. If the update fails, the previous definition stays in effect.
 //
-// If another client later registers the same service and ID, that client takes over the instance.
-// The state becomes [Superseded], and further calls to Register for the instance return
-// [registry.ErrSuperseded]. This client registers the instance again when the other client
-// deregisters it, or one TTL after the other client's lease expires. The client sets
-// [registry.Instance.RegistrationID] so that the registry can tell the two registrations apart.
+// If a second client later registers the same service and ID, it takes over the instance. The first
+// client's Registration enters the [Superseded] state, and its calls to Register for that instance
+// return [registry.ErrSuperseded]. The first client takes the instance back as soon as the second
+// one deregisters it. If the second client's lease expires instead, the first client waits one more
+// TTL. Each client sets [registry.Instance.RegistrationID] so that the registry can tell them
+// apart.
 func (c *Client) Register(
 	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
 ) (_ *Registration, err error) {

@@ -17,8 +17,9 @@ import (
 // State is the state of a [Registration].
 type State string
 
-// These are the states of a [Registration]. Deregistered and Abandoned are final. Superseded is
-// final after Close or Drain has been called.
+// These are the states of a [Registration]. A registration never leaves the Deregistered or
+// Abandoned state. If Close or Drain is called on a Superseded registration, that state becomes
+// final too.
 const (
 	Registering  State = "registering"  // the registry has not acknowledged the instance yet
 	Registered   State = "registered"   // the instance is registered and heartbeats are succeeding
@@ -79,9 +80,9 @@ func newRegistration(o *owner) *Registration {
 	}
 }
 
-// Instance returns a copy of the instance as the registry stored it at the last successful
-// registration. Until a registration succeeds, it returns the instance that was passed to
-// [Client.Register]. The caller may modify the copy.
+// Instance returns a copy of the registered instance, which the caller may modify. The copy
+// reflects what the registry stored at the last successful registration. If no registration has
+// succeeded yet, it reflects the instance passed to [Client.Register].
 func (r *Registration) Instance() registry.Instance {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -95,9 +96,9 @@ func (r *Registration) Status() Status {
 	return r.status
 }
 
-// Changes returns an iterator that yields the current status and then the new status after each
-// change, until ctx is done or the state is final. A slow consumer may miss intermediate changes.
-// Successful heartbeats do not count as changes.
+// Changes returns an iterator over status changes, starting with the current status. The iteration
+// ends when ctx is done or the registration reaches a final [State]. A slow consumer may miss
+// intermediate changes. Successful heartbeats do not count as changes.
 func (r *Registration) Changes(ctx context.Context) iter.Seq[Status] {
 	return func(yield func(Status) bool) {
 		for {

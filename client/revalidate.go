@@ -24,12 +24,13 @@ const (
 	maxRevalidateInterval = 10 * time.Second
 )
 
-// Revalidate asks the client to check in the background whether the cached instances of a service
-// are still current. If the node that serves the watch stream is unresponsive or lagging, the
-// client fails over to another node, usually within half a second. Packages lb, mesh and
-// grpcresolver call Revalidate when a connection or a call fails, and [Client.Discover] calls it
-// when it finds no healthy instances. If you connect to instances yourself, call it after a
-// failure.
+// Revalidate starts a background check that the cached instances of a service are up to date. If
+// the check finds that the current registry node is unresponsive or lagging, the client fails over
+// to another node, usually within half a second.
+//
+// If you connect to instances yourself, call Revalidate whenever a connection or a call fails. The
+// lb, mesh and grpcresolver packages do this automatically. [Client.Discover] also calls Revalidate
+// when it finds no healthy instances.
 //
 // Revalidate does not block and is cheap enough to call on every failure. The client runs at most
 // one check per second, and a check takes a single small request if the node is healthy.

@@ -21,9 +21,9 @@ const firstCallReport = 3 * time.Second
 // CallCounter implements [lb.Source]. Applications should use [Client.RecordCall] instead.
 func (c *Client) CallCounter() *traffic.Counter { return c.counter }
 
-// RecordCall records a call to a service, so that the registry can show which applications call
-// that service. Packages mesh and grpcresolver record their calls automatically; use RecordCall for
-// other protocols. Pass a negative latency if it was not measured.
+// RecordCall records an outgoing call, so that the registry can show which applications use the
+// service. The mesh and grpcresolver packages record their calls automatically; use RecordCall for
+// other protocols. If the latency was not measured, pass a negative value.
 //
 // RecordCall does not block. The client reports aggregated counts at an interval chosen by the
 // registry, between 5 seconds and one minute. Counts are lost if a report fails or if the client is

@@ -17,24 +17,27 @@ import (
 // service does not exist, the snapshot has no instances but may still have a policy. A slow
 // consumer may miss intermediate snapshots, but always receives the latest one.
 //
-// The first snapshot reflects the client's own writes. If no node responds within a second, the
-// snapshot is served from the cache. If the cache does not yet include one of the client's own
-// writes, Watch tries every node before it falls back to the cache.
+// The first snapshot normally reflects all of this client's earlier writes. If no node responds
+// within a second, Watch falls back to the cache. However, if the cache is missing one of those
+// writes, Watch tries every node first.
 //
 // Watch may also yield the following errors, none of which ends the iteration:
 //
-//   - [ErrUnreachable] if no node responds or accepts the token. The last snapshot may be stale. If no
-//     snapshot has been yielded yet, the watch first yields the cached one, if any.
+//   - [ErrUnreachable] if every node is unreachable or rejects the token. The last snapshot may be
+//     stale. If this happens at the start of the watch, any cached snapshot is yielded before the
+//     error.
 //   - [ErrForbidden] if the token is not allowed to read the service.
 //   - [ErrTooLarge] if the service exceeds the client's size limit.
 //   - [ErrClusterReset] if the next snapshot may be older than the previous one.
 //
 // After [Client.Close], the watch ends with [ErrClosed].
 //
-// All of a client's watches share one stream, which fails over between nodes without missing
-// changes. The client acknowledges a change when the consumer asks for the next snapshot, so a
-// drain waits until the consumer has handled the change. A slow consumer also delays later drains
-// of the other services that the client watches.
+// Handle each snapshot promptly, because [Registration.Drain] waits for watchers to acknowledge
+// that the instance was removed. The client acknowledges a snapshot when the consumer asks for the
+// next one.
+//
+// All of a client's watches share one stream, so a slow consumer also delays drains of the other
+// watched services. The stream fails over between nodes without missing changes.
 func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	service = registry.FoldName(service)
 	return func(yield func(registry.Snapshot, error) bool) {

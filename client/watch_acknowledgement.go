@@ -54,12 +54,14 @@ func (c *Client) acknowledge(ctx context.Context) {
 	}
 }
 
-// DelayAcknowledgement postpones the acknowledgement of the snapshot that [Client.Watch] just
-// yielded, until the returned function is called. The watch loop can continue in the meantime, but
-// drains keep waiting. Use it when calls to a removed instance are still in flight.
+// DelayAcknowledgement makes a drain wait while your calls to the removed instance are still in
+// flight. Normally, a drain stops waiting for this client when the [Client.Watch] loop asks for the
+// next snapshot, which acknowledges the current one. Call DelayAcknowledgement inside the loop to
+// postpone that acknowledgement until you call the returned function. The loop can continue in the
+// meantime.
 //
-// Call the returned function within a few seconds, because the delay also blocks the
-// acknowledgement of later changes to any service.
+// Call the returned function within a few seconds. Until then, the client cannot acknowledge later
+// changes to any service.
 func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()

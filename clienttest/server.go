@@ -1,12 +1,12 @@
-// Package clienttest provides an in-memory registry for testing applications that use package
-// client.
+// Package clienttest provides an in-memory registry for testing applications built on the client
+// package.
 //
 // A [Server] implements the same HTTP API, leases and drains as a real node, but keeps all state in
 // memory and starts within milliseconds. It does not run health checks; each check keeps the status
 // that was last reported for it. Calls that reconfigure the cluster return an error.
 //
-// This package links in most of the Muster server, so import it only from tests. Like those in
-// [net/http/httptest], its functions panic on error.
+// This package links in most of the Muster server, so import it only from tests. Its functions
+// panic on error, as in [net/http/httptest].
 package clienttest
 
 import (
@@ -32,8 +32,9 @@ const maxWait = time.Second
 
 // Server is a single-node, in-memory registry. It is safe for concurrent use.
 //
-// Methods that modify an instance block until every client that has discovered the service has seen
-// the change. They wait at most one second for a client that is still handling an earlier change.
+// Methods that modify an instance block until the change has reached every client watching or
+// caching the service. If a client is still busy with an earlier change, they stop waiting after
+// one second.
 type Server struct {
 	URL string // base URL of the form http://127.0.0.1:PORT, for use in [client.Config] or with the CLI
 
@@ -105,8 +106,8 @@ func (s *Server) Deregister(service, id string) {
 	s.apply(operation.Deregister{Service: service, ID: id})
 }
 
-// ReportHealth sets the health status of an instance. If check is not empty, it sets the status of
-// that check instead.
+// ReportHealth sets the status of the named health check on an instance. If check is empty, it sets
+// the status of the instance itself.
 func (s *Server) ReportHealth(service, id, check string, status registry.Status) {
 	report := registry.Report{Status: status, Output: "reported by the test"}
 	s.apply(operation.ReportHealth{Service: service, ID: id, Check: check, Report: report})

@@ -49,7 +49,7 @@ func TestWrongPeerAddressIsExplained(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
 		n := c.add("n2", func(c *Config) { c.Self.PeerAddr = "127.0.0.1:1" }).start().waitForCluster()
-		n.waitForReason("cannot connect to 127.0.0.1:1, so check the firewall and the peer-addr and advertise-peer")
+		n.waitForReason("can connect to 127.0.0.1:1 (check the firewall and the peer-addr and advertise-peer")
 
 		first := w.newNode("first", func(c *Config) { c.Self.BootstrapExpect = 2 }).start()
 		w.newNode("second", joining(first), func(c *Config) {

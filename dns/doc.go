@@ -1,7 +1,9 @@
-// Package dns answers DNS queries for services and hosts from a node's local state. It is
-// authoritative for "muster.", "consul." and any domains in the dns-domain setting, and serves the
-// same names under each. Queries for other domains are refused. See docs/reference/dns.md for the
-// supported names.
+// Package dns implements Muster's DNS server. It answers queries for services and hosts using the
+// node's local copy of the registry.
+//
+// The server is authoritative for "muster.", "consul." and any domains listed in the dns-domain
+// setting. All of these domains contain the same records. Queries for other domains are refused.
+// See docs/reference/dns.md for the supported names.
 //
 // DNS queries carry no credentials, so they are always treated as anonymous.
 //

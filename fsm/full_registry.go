@@ -57,7 +57,7 @@ func (m *Machine) CheckCapacity(command Command) error {
 		// [catalog.State.Size] estimates.
 		if command.kind == stepChunk && command.number >= uint64(m.capacity/maxChunkSize) {
 			m.refusals.Add(1)
-			return fmt.Errorf("%w (limit state): snapshot exceeds the registry capacity of %s; "+
+			return fmt.Errorf("%w (limit=state): snapshot exceeds the registry capacity of %s; "+
 				"give all nodes more memory",
 				registry.ErrInvalid, humanize.IBytes(uint64(m.capacity)))
 		}
@@ -74,7 +74,7 @@ func (m *Machine) checkRoomForPolicy(state *catalog.State, service string) error
 
 func (m *Machine) refuseAsFull(state *catalog.State, advice string) error {
 	m.refusals.Add(1)
-	return fmt.Errorf("%w (limit state): the registry is full (%s of %s used); %s",
+	return fmt.Errorf("%w (limit=state): the registry is full (%s of %s used); %s",
 		fault.ErrOverloaded, humanize.IBytes(uint64(state.Size())), humanize.IBytes(uint64(m.capacity)), advice)
 }
 

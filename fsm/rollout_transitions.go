@@ -144,7 +144,7 @@ func (s rolloutService) abort(version string) error {
 	isServing := others[version].Healthy > 0
 	delete(others, version)
 	if isServing && others.Baseline(s.rollouts()).Healthy == 0 {
-		return fmt.Errorf("%w: no other accepted version of %s is healthy, so nothing could take over the traffic "+
+		return fmt.Errorf("%w: no other accepted version of %s is healthy, so traffic cannot be moved away "+
 			"from version %s; deploy an accepted version first", fault.ErrConflict, s.name, version)
 	}
 	if isServing && s.rollouts().InBaseline(version) {

@@ -22,7 +22,7 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 			fault.ErrConflict, next.Service)
 	case next.RolloutDuration() > 0:
 		return fmt.Errorf("%w: %s cannot use automatic rollouts while it has a split (%s); "+
-			"first stop any versions that must not receive traffic, then clear the split",
+			"stop any instances that should not receive traffic, then clear the split",
 			fault.ErrConflict, next.Service, next.Split)
 	}
 

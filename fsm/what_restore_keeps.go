@@ -162,13 +162,13 @@ func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
 	onlySnapshotHasTokens := present.Len() == 0 && saved.Len() > 0
 	switch {
 	case c == NoTokenChoice && onlySnapshotHasTokens:
-		const format = "%w: this cluster has no tokens, but the snapshot contains %d, which may have been " +
-			"revoked after it was taken; set the tokens parameter to 'restore' (import them) or 'keep' " +
-			"(leave the cluster without tokens); nothing was changed"
+		const format = "%w: the snapshot contains tokens (%d) that may have since been revoked, " +
+			"and this cluster has no tokens; set the tokens parameter to 'restore' to import them, " +
+			"or to 'keep' to skip them; nothing was changed"
 		return present, fmt.Errorf(format, fault.ErrConflict, saved.Len())
 	case c == RestoreTokens && present.Len() > 0:
 		const format = "%w: a restore cannot replace this cluster's %d existing tokens; " +
-			"either keep them or revoke them first; nothing was changed"
+			"revoke them first, or restore without the snapshot's tokens; nothing was changed"
 		return present, fmt.Errorf(format, fault.ErrConflict, present.Len())
 	case c == RestoreTokens:
 		return saved, nil

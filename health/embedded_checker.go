@@ -1,9 +1,10 @@
 // Package health runs health checks for the instances in an in-memory registry.
 //
-// [Checker] is intended for use within a single process. The nodes of a cluster use package
-// health/check instead, which distributes the checks among them. Package health/probe runs a single
-// check against one instance, and package health/lease manages the leases of instances that send
-// heartbeats.
+// [Checker] is intended for use within a single process. Related packages:
+//
+//   - health/check distributes checks across the nodes of a cluster.
+//   - health/probe runs a single check against one instance.
+//   - health/lease manages the leases of instances that send heartbeats.
 package health
 
 import (
@@ -36,11 +37,12 @@ type Checker struct {
 // and expects a 2xx response within the timeout.
 //
 // The first result sets the initial status. After that, three consecutive failures mark an instance
-// as unhealthy, and a single success marks it as healthy. Check results never override a manual
-// report that an instance is unhealthy or unknown; see [registry.Registry.ReportHealth].
+// as unhealthy, and a single success marks it as healthy. If [registry.Registry.ReportHealth] has
+// been used to mark an instance as unhealthy or unknown, passing checks do not override that
+// status.
 //
-// If interval or timeout is zero or negative, it defaults to 10 s or 2 s, respectively. The timeout
-// is capped at the interval.
+// The interval defaults to 10 seconds and the timeout to 2 seconds. Pass zero or a negative value
+// to use the default. The timeout is capped at the interval.
 func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 	template := registry.Instance{Checks: []registry.Check{{
 		Type:     registry.CheckHTTP,
@@ -53,8 +55,8 @@ func New(reg *registry.Registry, interval, timeout time.Duration) *Checker {
 	return &Checker{registry: reg, check: c}
 }
 
-// Start runs the checks, blocking until ctx is done, and then returns nil. It returns an error if
-// the checker is already running.
+// Start runs the checks and blocks until ctx is done, at which point it returns nil. It returns an
+// error if the checker is already running.
 //
 // Checks may connect to loopback and private addresses, but not to link-local addresses. A check
 // that targets a forbidden address has the status [registry.Unknown].

@@ -74,7 +74,7 @@ func decodeOperation(body api.BatchOperation, again bool) (operation.Operation, 
 	}
 	if len(ops) != 1 {
 		return nil, invalid("operations",
-			"each operation must be an object with exactly one of register, deregister or health, got %d", len(ops))
+			"each operation must have exactly one of the fields register, deregister or health, but has %d", len(ops))
 	}
 	return ops[0], nil
 }

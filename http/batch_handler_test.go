@@ -68,7 +68,7 @@ func TestFailedBatchChangesNothingAndHasPosition(t *testing.T) {
 		"wrong type":        {`{"register": {"port": "80"}}`, api.CodeInvalidRequest, "port"},
 		"no operation":      {`{}`, api.CodeInvalidRequest, "one of"},
 		"two operations":    {`{` + deregister + `, ` + health + `}`, api.CodeInvalidRequest, "one of"},
-		"null":              {`null`, api.CodeInvalidRequest, "object"},
+		"null":              {`null`, api.CodeInvalidRequest, "one of"},
 		"string":            {`"register"`, api.CodeInvalidRequest, "object"},
 		"same instance":     {register2, api.CodeInvalidRequest, "payments-2"},
 		"invalid name":      {`{"deregister": {"service": "pay ments", "id": "a"}}`, api.CodeInvalidRequest, "service"},

@@ -16,7 +16,7 @@ const headerDashboard = "Muster-Dashboard"
 // Over plain HTTP, browsers send no Sec-Fetch-Site, and net/http compares Origin with Host. That
 // would refuse the dashboard behind a proxy that replaces Host, as nginx and Apache do by default.
 func (h *handler) checkOrigin(r *nethttp.Request) error {
-	const rule = "browsers may only send writes from pages served by this node"
+	const rule = "write requests from a browser must come from a page served by this node"
 	switch {
 	case h.origins.Check(r) == nil:
 		return nil

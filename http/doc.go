@@ -4,8 +4,8 @@
 // It is a thin protocol layer. It decodes requests strictly, enforces size limits and timeouts, and
 // delegates everything else to package node.
 //
-// An error returned by a handler is sent to the client as a problem document. Package api defines
-// the names and types that are shared with clients.
+// Handler errors are sent to the client as JSON problem details (application/problem+json). The api
+// package defines the names and types that are shared with clients.
 //
 //   - routes.go lists the routes.
 //   - middleware.go contains the middleware that runs before every handler.

@@ -85,7 +85,7 @@ func (w *response) readBody(r *nethttp.Request) ([]byte, error) {
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		w.slowClient = true
-		return nil, fmt.Errorf("%w (limit slow_client): request body was not received within %s",
+		return nil, fmt.Errorf("%w (limit=slow_client): request body was not received within %s",
 			fault.ErrTimeout, requestTimeout)
 	case err != nil:
 		return nil, invalid("body", "read failed after %d bytes: %v", len(body), err)

@@ -114,7 +114,7 @@ func TestInvalidBodyOfBatchNamesPositionAndField(t *testing.T) {
 	defer f.wantNoWrite()()
 	for second, detail := range map[string]string{
 		`7`:                                  "operations: must be an object, not a number",
-		`null`:                               "operations: each operation must be an object",
+		`null`:                               "operations: each operation must have",
 		`{"Register": {}}`:                   "Register: unknown field",
 		`{"health": {"id": "a", "id": "b"}}`: `health: duplicate key "id"`,
 		`{"register": {"tags": ["a", 1]}}`:   "register.tags[1]: must be a string",

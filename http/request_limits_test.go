@@ -109,8 +109,8 @@ func TestUnreadResponsesAreLimitedAndHaveADeadline(t *testing.T) {
 			if reserved := n.reserved("request_memory"); reserved < 1<<20 || reserved > 2<<20 {
 				t.Errorf("%s: the client reserves %d bytes, want almost half of 4 MiB", target, reserved)
 			}
-			n.get("/v1/services/large?status=any", greedy).wantProblem(api.CodeRateLimited, "limit request_memory")
-			n.get("/v1/watch?service=large", greedy).wantProblem(api.CodeRateLimited, "limit request_memory")
+			n.get("/v1/services/large?status=any", greedy).wantProblem(api.CodeRateLimited, "limit=request_memory")
+			n.get("/v1/watch?service=large", greedy).wantProblem(api.CodeRateLimited, "limit=request_memory")
 			n.get("/v1/services/large?status=any", other).wantStatus(200)
 			n.call("POST", api.PathHeartbeats, heartbeatsOf(1000), greedy).wantStatus(200)
 
@@ -201,7 +201,7 @@ func TestUnfinishedBodiesAreLimited(t *testing.T) {
 		synctest.Wait()
 		large := minimalInstance + strings.Repeat(" ", 60_000)
 		n.call("PUT", instance1, large, greedy).
-			wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit request_memory")
+			wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit=request_memory")
 		n.call("PUT", instance1, large, other).wantStatus(201)
 		time.Sleep(requestTimeout)
 		n.wantRefusals("slow_client", 8)
@@ -218,7 +218,7 @@ func TestWatchesOfOneClientLeaveRoomForOthers(t *testing.T) {
 	testNetwork(t, func(t *testing.T, n *network) {
 		greedy, other := n.twoClients()
 		conns := n.stall(10, target, greedy)
-		n.get(target, greedy).wantProblem(api.CodeRateLimited, "limit watch_memory")
+		n.get(target, greedy).wantProblem(api.CodeRateLimited, "limit=watch_memory")
 		before := n.reserved("watch_memory")
 		conns = append(conns, n.stall(1, target, other)...)
 		if n.reserved("watch_memory") == before {
@@ -252,7 +252,7 @@ func TestWritesOfOneClientDoNotFillTheQueue(t *testing.T) {
 		writers.Go(func() { f.call("POST", api.PathBatch, batch, greedy).wantStatus(200) })
 		synctest.Wait()
 		f.call("POST", api.PathBatch, batch, greedy).
-			wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit writes")
+			wantFailedWrite(api.CodeRateLimited, api.NotApplied, "limit=writes")
 		f.wantRefusals("writes", 1)
 		writers.Go(func() { f.call("POST", api.PathBatch, batch, other).wantStatus(200) })
 		if synctest.Wait(); queued.Load() != 2 {
@@ -318,7 +318,7 @@ func TestSnapshotLargerThanTheCapacityIsRefused(t *testing.T) {
 	f := newFixture(t, withMemory(2<<20))
 	f.register("payments", "p1")
 	f.call("PUT", api.PathSnapshot, large.snapshot()).
-		wantFailedWrite(api.CodeInvalidRequest, api.NotApplied, "limit state")
+		wantFailedWrite(api.CodeInvalidRequest, api.NotApplied, "limit=state")
 	f.get("/v1/services/payments").wantStatus(200)
 }
 

@@ -257,7 +257,7 @@ func (h *handler) acknowledge(w *response, r *nethttp.Request) error {
 		return err
 	}
 	if body.Index == nil {
-		return invalid("index", "is required; send the ID of the last event applied")
+		return invalid("index", "is required; set it to the ID of the last event that the client processed")
 	}
 	return w.noContent(h.node.Acknowledge(r.Context(), w.caller, mux.Vars(r)["id"], *body.Index))
 }

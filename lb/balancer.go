@@ -64,9 +64,9 @@ func (b *Balancer) Service(name string) *Service { return &Service{b, registry.F
 // Filter returns the filter set by [WithFilter], or nil if there is none.
 func (b *Balancer) Filter() *registry.Filter { return b.options.compiledFilter }
 
-// SelectInstance selects an instance, but does not track a call to it or use up one of its circuit
-// breaker's probes. It returns the same errors as [Service.Acquire], except that it never fails
-// because of open circuit breakers.
+// SelectInstance selects an instance without starting a call. Unlike [Service.Acquire], it does not
+// add to the instance's load or count as a circuit breaker probe. It returns the same errors as
+// Acquire, except for [breaker.ErrOpen].
 func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry.Instance, error) {
 	c, err := b.candidatesOf(ctx, registry.FoldName(service))
 	if err != nil {
@@ -87,9 +87,9 @@ func (b *Balancer) SelectInstance(ctx context.Context, service string) (registry
 	return *e.instance.Load(), nil
 }
 
-// Pick selects an instance for a call. When the call finishes, the caller must invoke done with the
-// call's error, or nil on success. Only the first invocation of done has an effect. Pick returns
-// the same errors as [Service.Acquire].
+// Pick selects an instance for a call. When the call finishes, invoke done with the resulting
+// error, or with nil on success. Invoking done again has no effect. Pick returns the same errors as
+// [Service.Acquire].
 func (b *Balancer) Pick(ctx context.Context, service string) (instance registry.Instance, done func(error), err error) {
 	call, err := b.Service(service).Acquire(ctx, Query{})
 	if err != nil {
@@ -110,8 +110,8 @@ func (b *Balancer) Close() error {
 	return nil
 }
 
-// Event reports that an instance was ejected, that its ejection ended, or that its circuit breaker
-// changed state.
+// Event reports a change in an instance's availability: an ejection, a return to rotation, or a
+// circuit breaker state change.
 type Event struct {
 	Kind     EventKind
 	Service  string
@@ -139,9 +139,10 @@ func (s *serviceState) addEvent(e Event) {
 // Query holds the options for selecting an instance for one call. The zero value is valid and uses
 // the balancer's defaults.
 type Query struct {
-	// Key is an optional affinity key, such as a user ID. It determines which version of a split
-	// receives the call and, with the "rendezvous" strategy, which instance. If Key is empty, the
-	// key is taken from Header, using the sticky header or cookie that the policy names.
+	// Key is an optional affinity key, such as a user ID. If traffic is split between versions,
+	// calls with the same key go to the same version. With the "rendezvous" strategy, they also go
+	// to the same instance. If Key is empty and the policy configures a sticky header or cookie,
+	// that value is read from Header and used as the key.
 	Key string
 
 	Tried *Tried // instances to exclude; may be nil
@@ -154,21 +155,22 @@ type Query struct {
 	// Tag restricts the call to instances with this tag. The match is case-insensitive.
 	Tag string
 
-	// Stream marks a long-lived call, such as a stream or a long poll. Its latency is not measured,
-	// and it does not count as load when non-streaming calls are balanced.
+	// Stream marks a long-lived call, such as a stream or a long poll. The balancer does not
+	// measure the latency of streams. It also ignores open streams when it compares the load of
+	// instances for an ordinary call.
 	Stream bool
 
-	// Dial indicates that the stream is a connection attempt. The attempt counts as successful only
-	// once [Call.ResponseStarted] has been called.
+	// Dial is used together with Stream to mark an attempt to open a connection. The attempt does
+	// not count as successful until [Call.ResponseStarted] is called.
 	Dial bool
 
-	// Header holds the request headers, and may be nil. The balancer uses them if the
-	// [registry.Policy] names a header or cookie for sticky routing, or a header that pins a
-	// request to a version.
+	// Header holds the request headers and may be nil. Depending on the service's
+	// [registry.Policy], the balancer uses them for sticky routing and for pinning a request to a
+	// version.
 	Header http.Header
 
-	// Untrusted marks a request from an untrusted client. Such a request cannot select a version
-	// through the policy's pin header.
+	// Untrusted marks a request from an untrusted client. The balancer does not let such a request
+	// choose a version by setting a header.
 	Untrusted bool
 
 	// Baseline restricts the call to the baseline versions, excluding any canary. See
@@ -181,8 +183,8 @@ type Query struct {
 // keyOrSticky returns what identifies the user of the call, or "".
 func (q *Query) keyOrSticky() string { return cmp.Or(q.Key, q.sticky) }
 
-// Tried is the set of instances that a call has already tried, so that retries go to a different
-// instance. The zero value is an empty set. A Tried is not safe for concurrent use.
+// Tried records which instances a call has already tried, so that retries can avoid them. The zero
+// value is an empty set. It is not safe for concurrent use.
 type Tried struct{ ids []string }
 
 // Add adds the instance with the given ID to the set.
@@ -220,20 +222,22 @@ func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 
 // Acquire selects an instance for a call. The caller must finish the call with [Call.Done].
 //
-// The first Acquire for a service blocks until the instances have been loaded. It gives up when ctx
-// is done. If ctx has no deadline, it also gives up when the source reports an error. Later calls
-// do not wait for the source.
+// The first Acquire for a service blocks until the balancer has loaded the instances from its
+// [Source], or until ctx is done. If ctx has no deadline, an error from the source also ends the
+// wait. Later calls do not wait for the source.
 //
 // A returned error matches one of the following:
 //
 //   - [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances], if the source reports no
 //     instances or no healthy ones.
 //   - [ErrAllTried], if the query excludes every instance.
-//   - [breaker.ErrOpen], if the circuit breakers reject the call. The first try of a call is
-//     rejected only if connections to all instances are timing out and each instance already has a
-//     try in flight.
+//   - [breaker.ErrOpen], if the circuit breakers reject the call.
 //   - [ErrClosed], if the balancer is closed.
 //   - The context's error, if ctx is done.
+//
+// Open circuit breakers alone can reject a retry, but not the first try of a call. A first try
+// fails with ErrOpen only when connections to every instance are timing out. In that situation, the
+// balancer allows one try at a time per instance and rejects the rest.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	c, err := s.balancer.candidatesOf(ctx, s.name)
 	if err != nil {
@@ -261,7 +265,7 @@ func (c *candidates) noCandidate(rejection error) error {
 		err := fmt.Errorf("no instance of service %q is accepting calls: %w", service, rejection)
 		return AddCacheError(err, source, service)
 	case c.ejected > 0:
-		return fmt.Errorf("%w: service %q (not counting %d ejected)", ErrAllTried, service, c.ejected)
+		return fmt.Errorf("%w: service %q (ejected instances skipped: %d)", ErrAllTried, service, c.ejected)
 	default:
 		return fmt.Errorf("%w: service %q", ErrAllTried, service)
 	}

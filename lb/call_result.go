@@ -19,8 +19,8 @@ type Result int8
 // [ServerError] if the instance responded to another call in the meantime, and as [Failure]
 // otherwise.
 const (
-	// ByError derives the result from the call's error, using the circuit breaker's classifier. The
-	// default classifier is [breaker.Classify].
+	// ByError is the zero value. It tells the balancer to classify [Outcome.Err] with the circuit
+	// breaker's classifier, which defaults to [breaker.Classify].
 	ByError Result = iota
 	// Success means that the instance handled the call successfully.
 	Success
@@ -46,12 +46,11 @@ const (
 // isResponse reports whether only an instance that responds can cause the result.
 func (r Result) isResponse() bool { return r == Success || r == ServerError || r == Rejected }
 
-// MinResponseWait is the minimum time that an instance must be given to respond before a missing
-// response counts against it. A call whose deadline expires sooner is ignored.
+// MinResponseWait is the shortest deadline that gives an instance a fair chance to respond. If a
+// caller sets a shorter deadline and the call times out, the balancer does not blame the instance.
 //
-// The same duration serves two other purposes. A stream that stays open this long cannot trip a
-// circuit breaker, no matter how it ends. And a call that is still waiting for a response counts
-// toward its instance's load for at least this long.
+// It is also the time after which a circuit breaker counts an open stream as a success, even if the
+// stream fails later.
 const MinResponseWait = time.Second
 
 // minConnectTime is how long a caller must have waited for a connection, so that giving up counts
@@ -63,9 +62,9 @@ type Outcome struct {
 	Err    error // the call's error; reported as the cause if it opens the circuit breaker
 	Result Result
 
-	// NoConnection indicates that no connection to the instance could be established. It does not
-	// have to be set if Err comes from a [net.Dialer]. If the instance's lease has already expired,
-	// such a failure takes the instance out of rotation.
+	// NoConnection indicates that the caller could not connect to the instance. The balancer
+	// detects this automatically if Err comes from a [net.Dialer]. An instance with an expired
+	// lease is taken out of rotation as soon as a connection fails.
 	NoConnection bool
 }
 
@@ -126,7 +125,8 @@ func (c *Call) Instance() *registry.Instance { return c.endpoint.instance.Load()
 // result is shared and must not be modified.
 func (c *Call) Policy() *registry.Policy { return c.policy }
 
-// Pinned reports whether the request selected its version through the policy's pin header.
+// Pinned reports whether the request was pinned to a specific version of the service with the
+// header named in [registry.Policy.PinHeader].
 func (c *Call) Pinned() bool { return c.pinned }
 
 // OnCanary reports whether the call was routed to the canary of a rollout while a healthy baseline
@@ -149,11 +149,12 @@ func (c *Call) InstanceHasResponded() bool {
 	return c.endpoint.respondedAt > c.start
 }
 
-// ResponseStarted records that the response has begun, for example because its headers have
-// arrived. The outcome is counted immediately, regardless of how long the rest of the response
-// takes, and the call stops counting toward the instance's load. The caller must still call
-// [Call.Done]. A [Failure] passed to Done without a prior ResponseStarted means that the instance
-// never responded.
+// ResponseStarted records that the instance has begun to respond, for example by sending headers.
+// The balancer records o immediately, without waiting for the rest of the response, and stops
+// counting the call toward the instance's load. The caller must still call [Call.Done].
+//
+// If the caller skips ResponseStarted and passes [Failure] to Done, the balancer assumes that the
+// instance never responded.
 func (c *Call) ResponseStarted(o Outcome) {
 	if c.running && !c.responded {
 		c.responded = true
@@ -163,12 +164,13 @@ func (c *Call) ResponseStarted(o Outcome) {
 
 // Done finishes the call and records its outcome. Only the first call to Done has an effect.
 //
-// After [Call.ResponseStarted], the outcome describes the remainder of the response, and a failure
+// If [Call.ResponseStarted] was called, o describes only the rest of the response, and a failure
 // counts as [ServerError].
 //
-// The balancer stops trusting an instance after two broken responses. A response is broken if it
-// stalls, or if it is cut off within [MinResponseWait]. From then on, every new response from that
-// instance counts as ServerError, until one completes with [Success].
+// A response is considered broken if it stalls, or if it is cut off within [MinResponseWait] of the
+// start of the call. After an instance has sent two broken responses, the balancer treats a
+// successful start as a ServerError too. This penalty ends when the instance completes a response
+// with [Success].
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return

@@ -12,9 +12,10 @@ type Ejection struct {
 	// the last 20 seconds. The default is 5; a negative value disables ejection.
 	ConsecutiveFailures int
 
-	// Time is the base ejection time. Each time an instance is ejected again, its ejection time
-	// grows by Time, up to 5 minutes. It shrinks by the same amount for every Interval that passes
-	// without an ejection. Time defaults to 30 seconds and Interval to 10 seconds.
+	// Time and Interval control how long an ejection lasts. The first ejection of an instance lasts
+	// for Time, the second for twice as long, the third for three times as long, and so on, up to 5
+	// minutes. Each Interval that the instance spends back in rotation undoes one of these
+	// increases. Time defaults to 30 seconds, and Interval defaults to 10 seconds.
 	Time, Interval time.Duration
 
 	// MaxShare is the maximum fraction of healthy instances that can be ejected at once. One

@@ -19,10 +19,10 @@ import (
 // it is the only reason for which a call is rejected, or goes to another version than its own; see
 // [reachability.acquireDialSlot].
 
-// LastResort reports whether the instance was selected as a last resort. This happens when every
-// instance is either unreachable or behind a circuit breaker that is not closed. The service is
-// degraded in that case, so the caller should not hedge the call, and should not retry a request
-// that has already been sent.
+// LastResort reports whether the instance was selected only because no better one was available:
+// every instance is unreachable or has an open or half-open circuit breaker. To avoid adding load
+// to a degraded service, the caller should not hedge such a call, or retry it once the request has
+// been sent.
 func (c *Call) LastResort() bool { return c.lastResort }
 
 func (e *endpoint) isReachable() bool { return e.reachability.state.Load() == reachable }

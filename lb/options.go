@@ -39,10 +39,11 @@ func WithFilter(expression string) Option { return func(o *options) { o.filter =
 // while their peers succeed.
 func WithEjection(e Ejection) Option { return func(o *options) { o.ejection = e } }
 
-// WithBreaker gives each instance its own circuit breaker. An instance is not selected while its
-// breaker is open, and receives only probes while it is half-open. However, the breakers are
-// ignored if they would exclude at least half of the instances that accept connections, similar to
-// Envoy's panic mode.
+// WithBreaker gives each instance its own circuit breaker. An instance receives no calls while its
+// breaker is open, and only probe calls while its breaker is half-open.
+//
+// If the breakers would exclude at least half of the reachable instances, the balancer ignores the
+// breakers. This is similar to Envoy's panic mode.
 func WithBreaker(c breaker.Config) Option { return func(o *options) { o.breaker = &c } }
 
 // WithOnChange sets a callback that receives the balancer's events. Events for a given service are

@@ -16,16 +16,18 @@ import (
 // The SDK client implements it, and [Local] adapts an in-process registry. All methods must be safe
 // for concurrent use, and only Watch may block.
 type Source interface {
-	// Watch yields a snapshot of all instances of a service, regardless of status, and a new
-	// snapshot after each change, until ctx is done. An error means that the last snapshot may be
-	// stale; the watch continues afterwards.
+	// Watch yields the current snapshot of a service, and then a new snapshot after each change,
+	// until ctx is done. Snapshots include unhealthy instances. An error does not end the watch; it
+	// means that the last snapshot may be stale.
 	//
-	// The consumer applies each snapshot before requesting the next, so requesting a snapshot
-	// implicitly acknowledges the previous one.
+	// The consumer must apply each snapshot before continuing the loop, because continuing
+	// acknowledges the snapshot. An acknowledgement tells the registry that the consumer has
+	// stopped using any removed instances.
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 
-	// DelayAcknowledgement suspends the implicit acknowledgement of the snapshot that Watch just
-	// yielded for the service. The caller acknowledges it later by calling the returned function.
+	// DelayAcknowledgement postpones acknowledging the service's latest snapshot until the returned
+	// function is called. Use it to make a drain wait for calls that are still in flight to a
+	// removed instance.
 	DelayAcknowledgement(service string) (acknowledge func())
 
 	// CacheError returns an error that explains why the cached instances of a service may be stale,
@@ -40,18 +42,19 @@ type Source interface {
 	// result as opaque; its methods are not a stable API.
 	Identity() *mtls.Identity
 
-	// CallCounter returns the counter that collects statistics for call reports, or nil if
-	// reporting is disabled. Treat the result as opaque; its methods are not a stable API.
+	// CallCounter returns the counter for the call statistics that the client reports to the
+	// registry, or nil if reporting is disabled. Treat the result as opaque; its methods are not a
+	// stable API.
 	CallCounter() *traffic.Counter
 
 	// Logger returns the logger for warnings about the instances.
 	Logger() *slog.Logger
 }
 
-// AddCacheError takes the error of a failed call and, if the source's cached instances may be
-// stale, adds the reason to it. For example, a call to an instance that no longer exists fails with
-// "connection refused", while the root cause may be an expired token that keeps the cache from
-// updating.
+// AddCacheError annotates err, the error from a failed call, with the result of
+// [Source.CacheError], if any. This can reveal the root cause. For example, an expired token can
+// stop the cache from updating, so that calls go to a removed instance and fail with only
+// "connection refused".
 //
 // Because the source may not know yet that its cache is stale, AddCacheError also calls
 // [Source.Revalidate]. If source is nil, err is returned unchanged.
@@ -66,9 +69,9 @@ func AddCacheError(err error, source Source, service string) error {
 	return err
 }
 
-// Local returns a [Source] backed by an in-process registry. Each call observes all registry
-// changes made before it. The source has no mTLS identity, does not report calls, and discards log
-// output.
+// Local returns a [Source] backed by an in-process registry. A balancer that uses this source sees
+// registry changes immediately. The source has no mTLS identity, does not report call statistics,
+// and discards log output.
 func Local(reg *registry.Registry) Source { return local{reg} }
 
 type local struct{ registry *registry.Registry }

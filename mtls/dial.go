@@ -110,6 +110,6 @@ func (id *Identity) handshake(ctx context.Context, c *Conn, service, inner strin
 	case statusRefused:
 		return Refusal(id.name, service)
 	default:
-		return fmt.Errorf("instance cannot reach its application: %w", syscall.ECONNREFUSED)
+		return fmt.Errorf("the instance's mTLS listener cannot connect to the application: %w", syscall.ECONNREFUSED)
 	}
 }

@@ -69,7 +69,7 @@ func (id *Identity) KeepRenewed(
 			delay = retries.Next()
 		} else {
 			if !warnedAt.IsZero() {
-				log.InfoContext(ctx, "certificate renewal recovered", "identity", id.name)
+				log.InfoContext(ctx, "certificate renewed after earlier failures", "identity", id.name)
 				warnedAt = time.Time{}
 			}
 			retries.Reset()

@@ -78,7 +78,7 @@ func isRetired(state *catalog.State, service, version string) bool {
 func (n *Node) CallSeries(ctx context.Context, caller Caller, services []string) (api.CallSeries, error) {
 	if len(services) == 0 || len(services) > calls.MaxSeries {
 		return api.CallSeries{}, invalid(api.ParamService,
-			"must be specified 1 to %d times, not %d", calls.MaxSeries, len(services))
+			"must name between 1 and %d services, got %d", calls.MaxSeries, len(services))
 	}
 	for _, service := range services {
 		if !registry.ValidName(service) {

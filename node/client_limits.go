@@ -178,7 +178,7 @@ func (n *Node) Compute(ctx context.Context, c Caller, work func(context.Context)
 	return n.compute(ctx, c, n.limits.of(c).maxWait, work)
 }
 
-var errFilterTime = fmt.Errorf("%w (limit filter_time): filter evaluation took longer than %s; use a simpler filter",
+var errFilterTime = fmt.Errorf("%w (limit=filter_time): filter evaluation took longer than %s; use a simpler filter",
 	api.ErrRateLimited, maxFilterTime)
 
 // compute is like [Node.Compute]. A maxWait of 0 waits until ctx ends.

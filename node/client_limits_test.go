@@ -31,7 +31,7 @@ func TestSlowFiltersDelayOnlyTheirClient(t *testing.T) {
 					<-ctx.Done()
 					return context.Cause(ctx)
 				})
-				if !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit filter_time") {
+				if !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit=filter_time") {
 					t.Errorf("a filter without an end: %v, want the limit filter_time", err)
 				}
 			})
@@ -89,7 +89,7 @@ func TestFullRegistryRefusesOnlyGrowth(t *testing.T) {
 		for _, m := range []*memlog.Member{leader, follower} {
 			for _, op := range []operation.Operation{register(count, "a"), register(0, strings.Repeat("a", 500))} {
 				if err := try(m, op); !errors.Is(err, fault.ErrOverloaded) ||
-					!strings.Contains(err.Error(), "limit state") {
+					!strings.Contains(err.Error(), "limit=state") {
 					t.Errorf("growth at %s: %v, want the limit state", m.Node.Name(), err)
 				}
 			}

@@ -177,7 +177,7 @@ func (n *Node) waitForReadIndex(ctx context.Context) (err error) {
 		}
 	}
 	return n.waitForIndex(ctx, index, queryTimeout, func() error {
-		return fmt.Errorf("%w: a quorum confirmed index %d, but this node was still at index %d after %s%s",
+		return fmt.Errorf("%w: the cluster has committed index %d, but this node was still at index %d after %s%s",
 			fault.ErrTimeout, index, n.Applied(), queryTimeout, n.lagReasonSuffix())
 	})
 }

@@ -53,7 +53,7 @@ func (r WatchRequest) validate() error {
 		return invalid(api.ParamService, "is required; specify one or more services, or set %s=true", api.ParamAll)
 	case len(r.Services) > maxWatchedServices:
 		return invalid(api.ParamService,
-			"specified %d times, but a watch is limited to %d services; use %s=true or open several watches",
+			"too many services (%d, maximum %d per watch); use %s=true or open several watches",
 			len(r.Services), maxWatchedServices, api.ParamAll)
 	}
 	for _, name := range r.Services {

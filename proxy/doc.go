@@ -1,15 +1,16 @@
 // Package proxy makes the service mesh available to applications written in any language. A [Proxy]
 // accepts HTTP requests and TCP connections and forwards them to service instances.
 //
-// Load balancing, retries, circuit breaking and draining are handled by the client/mesh package.
-// This package only adapts the downstream connection to it, so a proxied call behaves like a call
-// made with the Go SDK. See docs/guides/proxy.md for the user guide.
+// The proxy passes each call to the client/mesh package, which handles load balancing, retries,
+// circuit breaking and draining. A proxied call therefore behaves like a call made with the Go SDK.
+// See docs/guides/proxy.md for the user guide.
 //
 // The proxy is meant to be transparent: anything that works over a direct connection should produce
 // the same result through the proxy. The tests in direct_test.go verify this. There is one
 // exception: if a caller half-closes an HTTP connection, the proxy treats the call as canceled.
 //
-//   - http_port.go defines the behavior of the general port and of ingress ports.
+//   - http_port.go defines the two kinds of HTTP port. On the general port, each request names its
+//     destination. An ingress port forwards external requests to one fixed service.
 //   - route.go routes requests, and tunnel.go relays TCP connections.
 //   - own_address.go and prohibited_addresses.go define the addresses that the proxy refuses to
 //     dial.

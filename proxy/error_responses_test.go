@@ -57,7 +57,7 @@ func TestErrorsNameTheirCause(t *testing.T) {
 func TestTryTimeoutIs504(t *testing.T) {
 	f := newFixture(t, func(c *Config) { c.TryTimeout = 50 * time.Millisecond })
 	f.instance("p1", func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
-	f.get("http://payments/").wantError(http.StatusGatewayTimeout, "http_response_timeout", "try timed out")
+	f.get("http://payments/").wantError(http.StatusGatewayTimeout, "http_response_timeout", "per-try timeout")
 }
 
 // These errors can't be caused on loopback, or only slowly.

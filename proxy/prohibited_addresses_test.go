@@ -50,7 +50,7 @@ func TestLoopbackFollowsTheNodes(t *testing.T) {
 			}
 		}
 
-		want("could not be verified")
+		want("failed to check the cluster's address")
 		answers <- "127.0.0.1"
 		time.Sleep(guardRetryInterval)
 		want("<nil>")

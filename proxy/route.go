@@ -98,8 +98,8 @@ func checkOtherHost(r *http.Request, host string) error {
 			errNoService, host)
 	case !hasHostInRequestLine:
 		return fmt.Errorf("%w: %q is an external host; "+
-			"the proxy forwards to external hosts only for clients that use http_proxy; "+
-			"use an ingress port for inbound traffic", errNoService, host)
+			"set http_proxy to reach external hosts, "+
+			"or use an ingress port for inbound traffic", errNoService, host)
 	default:
 		return nil
 	}

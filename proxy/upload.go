@@ -18,7 +18,7 @@ import (
 // continueTimeout is how long a request with "Expect: 100-continue" waits for status 100.
 const continueTimeout = time.Second
 
-var errUploadRefused = errors.New("instance declined the request body")
+var errUploadRefused = errors.New("instance responded without accepting the request body")
 
 // upload is the goroutine that writes a request with a streamed body.
 type upload struct {

@@ -348,7 +348,7 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 		if lost > 0 && !l.comparisonIsDue() {
 			l.log.Warn("instances were deregistered or replaced by another client",
 				"owner", owner.Name, "instances", lost,
-				"hint", "if two syncs read from different places, give them different names")
+				"hint", "syncs with different sources must have different names")
 			l.compareAfter(0)
 		}
 	}
@@ -430,7 +430,7 @@ func (l *Loop) Metrics() []prometheus.Collector {
 		metric.Gauge("muster_sync_instances",
 			"Number of instances that this sync keeps registered.", nil, count(&l.instances)),
 		metric.Gauge("muster_sync_refused_entries",
-			"Number of entries that the sync rejected as invalid, unreadable or outside its token's permissions.",
+			"Number of source entries rejected because they are invalid, unreadable or not permitted by the token.",
 			nil, count(&l.refused)),
 		metric.Gauge("muster_sync_source_age_seconds",
 			"Seconds since the source was last listed successfully.", nil, age(&l.listedAt)),

@@ -77,9 +77,12 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable returns the callers' view of a service's instances. If the rules are enforced, it puts
-// every instance that has no identity (mTLS certificate) into maintenance, because callers cannot
-// authenticate such an instance. Callable does not modify its argument.
+// Callable returns a service's instances as they should be presented to callers. It never modifies
+// its argument.
+//
+// While access rules are enforced, callers can use only instances that have an mTLS identity. In
+// that case, Callable returns a copy of the slice with all other instances marked as in
+// maintenance. Otherwise, it returns the slice unchanged.
 func (a *Access) Callable(instances []Instance) []Instance {
 	if !a.Enforced() {
 		return instances
@@ -116,7 +119,8 @@ func (a *Access) validate() error {
 		}
 		if ValidateIdentity("", name) != nil {
 			field := fmt.Sprintf("access.allow[%d]", n)
-			return invalid(field, "must be an identity such as shop or a prefix such as billing*, not %.130q", pattern)
+			return invalid(field,
+				`must be an identity such as "shop" or a prefix such as "billing*", not %.130q`, pattern)
 		}
 	}
 	if err := validateCount("access.allow", len(a.Allow), maxAllowed); err != nil {
@@ -126,7 +130,7 @@ func (a *Access) validate() error {
 }
 
 // ValidateIdentity checks that a service name can be used as the identity in a certificate. If not,
-// it returns an [InvalidError] that names field.
+// it returns an [InvalidError] with the given field name.
 //
 // The name must be lowercase and must not contain ":" or "/". These two characters are valid in
 // service names, but not in a path segment of a SPIFFE ID.
@@ -150,7 +154,8 @@ func (i *Instance) validateIdentity() error {
 	for n, c := range i.Checks {
 		onlyReads := c.Method == http.MethodGet || c.Method == http.MethodHead
 		if c.Type == CheckHTTP && !onlyReads {
-			return invalid(fmt.Sprintf("checks[%d].method", n), "must be GET or HEAD for an instance with an identity")
+			return invalid(fmt.Sprintf("checks[%d].method", n),
+				"must be GET or HEAD if the instance has an mTLS identity")
 		}
 	}
 	return ValidateIdentity("service", i.Service)

@@ -6,13 +6,13 @@ import (
 	"slices"
 )
 
-// Revision holds the index and time of a change. Both [Registry] and the Muster server modify
-// instances through its methods, which ensures that they apply the same rules. Applications do not
-// normally need this type.
+// Revision holds the index and time of a change, and provides the methods that apply the change to
+// an instance. [Registry] and the Muster server share these methods so that they behave
+// identically. Applications do not normally need this type.
 //
-// Each method returns the next version of an instance, or old itself if nothing changed. The
-// methods do not modify old and do not validate their arguments. [Instance.ModifyIndex] advances
-// only for changes that are visible to watchers.
+// The methods take the current instance as the argument old and return an updated copy. If nothing
+// changed, they return old itself. They never modify old, and they do not validate their arguments.
+// [Instance.ModifyIndex] advances only if watchers need to be notified of the change.
 type Revision struct {
 	Index uint64
 	Time  Time
@@ -29,8 +29,9 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 // ReportHealth applies a health report as described in [Registry.ReportHealth]. It returns
 // [ErrCheckNotFound] if the named check does not exist.
 //
-// A report for a check also restarts that check's TTL. A report for the instance itself records the
-// reporter's registration ID, given by the by argument, in [Instance.ReportedBy].
+// If check is not empty, ReportHealth also restarts that check's TTL. Otherwise, it records who
+// sent the report: the by argument is the sender's registration ID and is stored in
+// [Instance.ReportedBy].
 func (r Revision) ReportHealth(old *Instance, check string, report Report, by string) (*Instance, error) {
 	if check != "" {
 		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
@@ -47,13 +48,13 @@ func (r Revision) ReportHealth(old *Instance, check string, report Report, by st
 	return &next, nil
 }
 
-// SetCheckResult copies the result in c to the instance's check of the same name and restarts that
-// check's TTL. The fields of c that define the check are ignored. SetCheckResult returns
-// [ErrCheckNotFound] if there is no such check.
+// SetCheckResult updates the result of the check named c.Name and restarts its TTL. Only the result
+// fields of c, such as Status and Output, are used. SetCheckResult returns [ErrCheckNotFound] if
+// the instance has no such check.
 func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 	n := old.checkIndex(c.Name)
 	if n < 0 {
-		return nil, fmt.Errorf("%w: %q of instance %q of service %q", ErrCheckNotFound, c.Name, old.ID, old.Service)
+		return nil, fmt.Errorf("%w: %q (instance %q, service %q)", ErrCheckNotFound, c.Name, old.ID, old.Service)
 	}
 
 	before, result := old.Checks[n].result(), c.result()
@@ -79,8 +80,9 @@ func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 	return &next, nil
 }
 
-// SetMaintenance enables or disables the instance's own maintenance mode, which is separate from
-// that of its host. m.Reason is ignored unless m.Enabled is true.
+// SetMaintenance enables or disables maintenance for a single instance. It cannot end maintenance
+// that was enabled for the instance's entire host. The reason in m is ignored when disabling
+// maintenance.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	m.Host = ""
 	if !m.Enabled {
@@ -98,8 +100,8 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	return &next
 }
 
-// SetExpired marks the instance's lease as expired or, if expired is false, starts a new lease. A
-// new lease is visible to watchers only if the previous one had expired.
+// SetExpired marks the instance's lease as expired if expired is true, and starts a new lease
+// otherwise. Watchers are notified only if [Instance.Expired] changes.
 func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	alreadyExpired := old.Expired && expired
 	if old.Lease == nil || alreadyExpired {
@@ -116,8 +118,8 @@ func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	return &next
 }
 
-// MarkModified makes the change from old to next visible to watchers by updating next's
-// ModifyIndex, status and timestamps. For a new instance, old is nil.
+// MarkModified updates the ModifyIndex, status and timestamps of next so that watchers see it as
+// changed. The old argument is the previous version of the instance, or nil if the instance is new.
 func (r Revision) MarkModified(old, next *Instance) {
 	next.ModifyIndex = r.Index
 	next.updateStatus()

@@ -110,18 +110,18 @@ type Check struct {
 	// discoverable again. It is zero unless Reason is [ReasonDamped].
 	HoldTime Duration `json:"hold_time,omitempty" bexpr:"-"`
 
-	// Preserved is true if self-preservation is keeping the check at [Warning] even though no node
-	// that runs the check gets a response. Self-preservation keeps instances in discovery when too
-	// many instances of a service stop responding at the same time.
+	// Preserved is true if the check gets no response, but self-preservation is holding its status
+	// at [Warning]. Self-preservation is a safeguard against network problems: when too many
+	// instances of a service stop responding at once, they all stay in discovery.
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
 
 	// ChangedAt is the time at which Status or Preserved last changed. Initially, it is the time at
 	// which the check was created.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex is the log index at which the TTL or DeregisterAfter timer was last started. It
-	// distinguishes the current timer from earlier ones. It is zero if neither TTL nor
-	// DeregisterAfter is set.
+	// LeaseIndex identifies the current TTL or DeregisterAfter timer, so that the server can ignore
+	// earlier timers. Its value is the log index at which the timer was started, or zero if the
+	// check has neither setting.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
@@ -141,9 +141,9 @@ func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy 
 // AwaitsDeregistration reports whether the check's DeregisterAfter timer is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// Warns reports whether the check is in the warning state because of the instance itself. It
-// returns false for warnings that point to a network problem, which is the case if
-// [Check.Preserved] is set or only some nodes can reach the instance.
+// Warns reports whether the check's status is [Warning] because of a problem with the instance
+// itself. It returns false if the likely cause is the network, that is, if [Check.Preserved] is set
+// or only some nodes can reach the instance.
 func (c *Check) Warns() bool {
 	aboutNetwork := c.Preserved || c.Reason == ReasonPartlyReachable
 	return c.Status == Warning && !aboutNetwork

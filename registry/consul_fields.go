@@ -30,7 +30,7 @@ const (
 // Consul holds the additional data that a Muster server stores for an instance registered through
 // Consul's API. Applications do not normally need this type.
 //
-// Where Consul's semantics differ from Muster's, such an instance follows Consul's:
+// For compatibility with Consul, such an instance differs from a regular one in these ways:
 //
 //   - Its port may be 0.
 //   - Its tags are an ordered list rather than a set.
@@ -51,8 +51,9 @@ type Consul struct {
 type ConsulCheck struct {
 	Name, Notes string
 
-	// Address is the address of the host (Consul node) that the check connects to. It is empty if
-	// the check does not target the host, or if the host and the instance have the same address.
+	// Address overrides the address that the check connects to. It is set only when the check
+	// targets the instance's host (the Consul node) and the host's address differs from the
+	// instance's.
 	Address string
 
 	// Details holds JSON-encoded fields that the server returns but does not interpret.

@@ -66,13 +66,15 @@ func New() *Registry {
 //
 // Registration is idempotent: repeating it with the same fields does not notify watchers.
 //
-// When a registration changes an existing instance, the instance keeps its maintenance state and
-// its latest health report. Each check keeps its result unless its target changed. If the address
-// or port changed, however, the report and all check results are discarded, because they describe a
-// different process.
+// When an existing instance is updated, it keeps its maintenance state, its latest health report
+// and its check results, with two exceptions:
 //
-// A new [Instance.RegistrationID] counts as a change. If RegistrationID is empty, the instance
-// keeps its current registration ID.
+//   - If the instance's address or port changed, the report and all check results are discarded,
+//     because they describe a different process.
+//   - If the target of a check changed, the result of that check is discarded.
+//
+// Registering with a different [Instance.RegistrationID] is an update, even if all other fields are
+// the same. An empty RegistrationID leaves the current one in place.
 func (r *Registry) Register(i Instance) (index uint64, err error) {
 	i = i.Normalize()
 	if err := i.Validate(); err != nil {
@@ -128,9 +130,9 @@ func (r *Registry) Deregister(service, id string) error {
 // check. Watchers are not notified if only the output changes. Errors match [ErrInstanceNotFound],
 // [ErrCheckNotFound] or [ErrInvalid].
 //
-// An instance that is reported as unhealthy or unknown is excluded from discovery until it is
-// reported as healthy again, regardless of its check results. A status reported for a check lasts
-// only until later runs of that check change it.
+// Reporting an instance as unhealthy or unknown excludes it from discovery, even if its checks
+// pass. It stays excluded until it is reported as healthy again. By contrast, a status reported for
+// a single check can be overwritten when that check runs again.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	service = FoldName(service)
 	report = report.Normalize()
@@ -151,12 +153,12 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 	})
 }
 
-// ReportDefaultCheck stores the result of the default check in [Instance.Reported]. Package health
-// runs the default check for instances that define no checks of their own. Errors match
+// ReportDefaultCheck records the result of a default health check in [Instance.Reported]. The
+// health package runs a default check on instances that have no checks of their own. Errors match
 // [ErrInstanceNotFound] or [ErrInvalid].
 //
-// If a status was reported manually with [Registry.ReportHealth], the worse status wins: the result
-// replaces the manual report only if the report is healthy and the result is not.
+// A status set with [Registry.ReportHealth] normally takes precedence, and the result is ignored.
+// The one exception is that a failing check overrides a healthy status.
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()
@@ -181,9 +183,11 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 }
 
 // SetMaintenance enables or disables maintenance for an instance. An instance in maintenance stays
-// registered but is excluded from discovery. If the instance is deregistered, the registry
-// remembers its maintenance state for [MaintenanceRetention]. Maintenance can still be disabled
-// during that period. Errors match [ErrInstanceNotFound] or [ErrInvalid].
+// registered but is excluded from discovery. Errors match [ErrInstanceNotFound] or [ErrInvalid].
+//
+// Maintenance survives deregistration: an instance that registers again within
+// [MaintenanceRetention] is still in maintenance. To prevent this, disable maintenance, which is
+// possible even while the instance is deregistered.
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	service = FoldName(service)
 	if err := ValidateNames(service, id); err != nil {

@@ -124,7 +124,7 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 	_, err = reg.Instance("payments", "p2")
 	want(err, registry.ErrInstanceNotFound, noP2)
 	want(reg.ReportHealth("payments", "p1", "tcp", healthy), registry.ErrCheckNotFound,
-		`check not found: "tcp" of instance "p1" of service "payments"`)
+		`check not found: "tcp" (instance "p1", service "payments")`)
 	want(reg.ReportHealth("payments", "p1", "", registry.Report{Status: "up"}), registry.ErrInvalid,
 		`status: must be one of ["healthy" "unhealthy" "unknown"], not "up"`)
 	_, err = reg.Register(registry.Instance{Service: "payments", Address: "0.0.0.0", Port: 80})

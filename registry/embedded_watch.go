@@ -12,9 +12,9 @@ import (
 type Snapshot struct {
 	Service string // the service name, in lowercase
 
-	// Index is the registry index of the service's most recent change. It never decreases within a
-	// watch. If the service has been removed, Index refers to some point after the removal. It is
-	// zero if the watch has never seen the service.
+	// Index is the registry index of the service's most recent change. It never decreases during a
+	// watch. If the service was removed during the watch, Index is at least the index of the
+	// removal. If the service has not existed since the watch began, Index is zero.
 	Index uint64
 
 	Instances []Instance // all instances regardless of status, sorted by ID
@@ -23,8 +23,9 @@ type Snapshot struct {
 	// while the service has no instances. The policy is shared and must not be modified.
 	Policy *Policy
 
-	// Next fires on the next change to the service. A load balancer can use it to detect that this
-	// snapshot is stale without waiting for the watch. It is set only by lb.Local.
+	// Next signals the next change to the service. A load balancer can use it to detect that this
+	// snapshot is stale before the watch delivers a new one. Next is nil unless the snapshot comes
+	// from lb.Local.
 	Next *Change `json:"-"`
 }
 

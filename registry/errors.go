@@ -39,9 +39,9 @@ func serviceNotFound(name string) error {
 	return fmt.Errorf("%w: %q", ErrServiceNotFound, name)
 }
 
-// NoHealthyInstances returns the error for a service whose instances are all excluded from
-// discovery. The error matches [ErrNoHealthyInstances]. Its message gives the number of registered
-// instances and, as an example, explains why one of them is excluded.
+// NoHealthyInstances returns an error that wraps [ErrNoHealthyInstances]. The message includes the
+// number of registered instances and the reason why the example instance is excluded from
+// discovery.
 func NoHealthyInstances(service string, instances int, example *Instance) error {
 	const maxProblemBytes = 256
 	return fmt.Errorf("%w: service %q (%d registered); e.g. instance %q: %s",

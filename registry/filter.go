@@ -15,8 +15,8 @@ import (
 //	lease is nil or any checks as c { c.status == "unhealthy" and c.interval == "10s" }
 //
 // Fields are referred to by their JSON names. Durations are compared as strings, formatted as by
-// [Duration.String]. An equality test is always false for a missing metadata key, and for the lease
-// fields of an instance that has no lease.
+// [Duration.String]. An equality test on a missing value is always false. This applies to metadata
+// keys that are not set, and to the lease fields if the instance has no lease.
 //
 // A Filter is safe for concurrent use.
 type Filter struct {

@@ -19,8 +19,8 @@ const DefaultWeight = 100
 // be registered again as is. Instances returned by the registry are shared between all readers and
 // must not be modified; use [Instance.Clone] to obtain a copy.
 //
-// In Go, a field left at its zero value takes its default. In a JSON request, omit the field
-// instead; an explicit zero is rejected.
+// To use a field's default value, leave the field unset in Go, or omit it from a JSON request. An
+// explicit zero in JSON is rejected.
 type Instance struct {
 	Service string `json:"service" bexpr:"service"` // case-insensitive; the registry returns it in lowercase
 	ID      string `json:"id,omitempty" bexpr:"id"` // unique per service; defaults to "<address>:<port>"
@@ -37,8 +37,8 @@ type Instance struct {
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
 
-	// Identity is true if the instance accepts mTLS connections on its port and presents a
-	// certificate issued for its service. The Go SDK sets it when registering a listener.
+	// Identity reports whether the instance serves mTLS on its port, using a certificate issued for
+	// its service. The Go SDK sets this field when it registers a listener.
 	Identity bool `json:"identity,omitempty" bexpr:"identity"`
 
 	// DisplayName is the service name as originally registered. It is set only if that name
@@ -51,8 +51,9 @@ type Instance struct {
 	// fail with [ErrSuperseded]. The Go SDK sets it automatically.
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
 
-	// Status is the aggregate health of the instance: the worst status among Reported, the lease,
-	// the checks and the host. Unhealthy is worse than unknown, which is worse than healthy.
+	// Status is the overall health of the instance. It combines the Reported field, the lease, the
+	// health checks and the host's health, and the worst status wins. From best to worst, the
+	// statuses are healthy, unknown and unhealthy.
 	Status      Status      `json:"status" bexpr:"status"`
 	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease expired and has not been renewed
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the latest instance-level health report
@@ -62,34 +63,36 @@ type Instance struct {
 	// truncated to 64 bytes. Only hosts registered through Consul's API have checks.
 	FailingHostCheck string `json:"failing_host_check,omitempty" bexpr:"failing_host_check"`
 
-	// StatusSince is the time at which Status last changed or the instance last entered or left
-	// maintenance. Initially, it is the time at which the instance was created.
+	// StatusSince is the time of the last change to Status. Entering or leaving maintenance also
+	// counts as a change. For a new instance, StatusSince is the creation time.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
 
-	// CreateIndex is the index of the first registration. ModifyIndex is the index of the most
-	// recent change that was visible to watchers. Incarnation is the index of the most recent
-	// registration that modified the instance.
+	// These fields are log indexes:
+	//
+	//   - CreateIndex records when the instance was first registered.
+	//   - ModifyIndex records the last change that was visible to watchers.
+	//   - Incarnation records the last registration that changed the instance.
 	CreateIndex uint64 `json:"create_index" bexpr:"create_index"`
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"`
 	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`
 
-	// LeaseIndex is the log index at which the current lease started. A lease starts when the
-	// instance is registered, or when a heartbeat arrives after the previous lease expired. It is
-	// zero if the instance has no lease.
+	// LeaseIndex is the log index at which the current lease started, or zero if the instance has
+	// no lease. A lease starts on registration. If it expires, the next heartbeat starts a new one.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
-	// ReportedBy is the registration ID of the process that sent the health report in Reported. It
-	// is empty if the report did not come from the instance's own process, for example if an
-	// operator sent it.
+	// ReportedBy is the registration ID of the process that sent the latest health report. It is
+	// empty if the report came from outside the instance, for example from an operator.
 	ReportedBy string `json:"-" bexpr:"-"`
 
-	// MaintenanceBy identifies the client that enabled maintenance. A server remembers the
-	// maintenance state of a limited number of deregistered instances. At the limit, it evicts an
-	// entry from the client with the most entries.
+	// MaintenanceBy identifies the client that put the instance into maintenance.
+	//
+	// Servers use this field to share storage fairly between clients. A server keeps a maintenance
+	// record after an instance is deregistered, but space for these records is limited. When space
+	// runs out, the client with the most records loses one.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
-	// Superseded lists the registration IDs of the last few processes that registered this instance
-	// and were then replaced by a newer process. The most recent comes first.
+	// Superseded lists the registration IDs that this instance had before the current one, newest
+	// first. Only the last few are kept.
 	Superseded []string `json:"-" bexpr:"-"`
 
 	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API
@@ -214,8 +217,11 @@ func sameSet[T any](a, b []T, equal func(T, T) bool) bool {
 // be normalized or come from a registry. The registration ID, the display name, and the order of
 // tags and checks are ignored.
 //
-// For instances registered through Consul's API, the order of tags does matter. The results of
-// static checks, whose status is set only at registration, are compared as well.
+// Instances registered through Consul's API are compared more strictly:
+//
+//   - Their tags must be in the same order.
+//   - Their static checks must have the same results. A static check is never run; the client
+//     supplies its result when registering.
 func (i *Instance) SameRegistration(other *Instance) bool {
 	return i.Service == other.Service &&
 		i.ID == other.ID &&
@@ -231,8 +237,8 @@ func (i *Instance) SameRegistration(other *Instance) bool {
 		i.sameConsulRegistration(other)
 }
 
-// Lease requires a client to send periodic heartbeats for its instance. If no heartbeat arrives
-// within the TTL, the lease expires and the instance becomes unhealthy.
+// Lease ties the health of an instance to periodic heartbeats from its client. If no heartbeat
+// arrives within the TTL, the lease expires and the instance becomes unhealthy.
 //
 // The TTL is enforced only by a Muster server. A [Registry] stores the lease but never expires it.
 type Lease struct {

@@ -16,9 +16,9 @@ type Maintenance struct {
 	Enabled bool   `json:"enabled" bexpr:"enabled"`
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 
-	// Host names the host (Consul node) from which the instance inherited its maintenance mode. If
-	// it is set, the instance leaves maintenance when the host does. Host is set only by a Muster
-	// server.
+	// Host is the name of the instance's host (a node, in Consul's terms). It is set only if the
+	// instance inherited maintenance mode from that host. In that case, both leave maintenance
+	// together. Only a Muster server sets this field.
 	Host string `json:"host,omitempty" bexpr:"host"`
 }
 

@@ -6,15 +6,14 @@ import (
 )
 
 // ValidName reports whether s is a valid service name or instance ID. A valid name consists of 1 to
-// [MaxNameBytes] characters from the set "A-Z a-z 0-9 . _ : - /" and does not start with a dot.
-// Slashes have no special meaning, but the segments "." and ".." are not allowed, because a proxy
-// could resolve them as relative path elements.
+// [MaxNameBytes] characters from the set "A-Z a-z 0-9 . _ : - /" and does not start with a dot. A
+// name may contain slashes, but not "." or ".." as a path segment (as in "a/../b"), because an HTTP
+// proxy could rewrite a URL that contains such a name.
 func ValidName(s string) bool { return validateName("", s) == nil }
 
 // FoldName returns the lowercase form of a service name. Service names are case-insensitive, and
-// the registry stores and returns them in this form. Only ASCII letters are converted, so that an
-// invalid name remains invalid; [strings.ToLower], by contrast, would turn the Kelvin sign into
-// "k".
+// the registry stores and returns them in this form. Unlike [strings.ToLower], FoldName converts
+// only ASCII letters, so it never turns an invalid name into a valid one.
 func FoldName(name string) string {
 	var folded []byte // It stays nil for a name in lower case, because a balancer folds a name for each call.
 	for n, c := range []byte(name) {

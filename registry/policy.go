@@ -26,9 +26,9 @@ type Policy struct {
 	// exclusive.
 	Split Split `json:"split,omitempty"`
 
-	// AutoRollout enables automatic rollouts and sets the duration of each rollout, which must be
-	// between 10 s and 24 h. When setting a policy, use nil to keep the current value or a pointer
-	// to zero to disable automatic rollouts.
+	// AutoRollout is the duration of each automatic rollout, from 10 seconds to 24 hours. Setting
+	// it enables automatic rollouts, and a pointer to zero disables them. When you update a policy,
+	// nil keeps the current setting.
 	AutoRollout *Duration `json:"auto_rollout,omitempty"`
 
 	Sticky Sticky `json:"sticky,omitzero"`
@@ -36,21 +36,20 @@ type Policy struct {
 	// PinHeader is the name of a request header that pins a call to a specific version.
 	PinHeader string `json:"pin_header,omitempty"`
 
-	// Timeout limits the duration of a call, including all of its tries. TryTimeout limits a single
-	// try. Both apply only until the response headers arrive.
+	// Timeout is the time limit for a whole call, including retries. TryTimeout is the time limit
+	// for each attempt. Neither limit applies once the response headers have arrived.
 	Timeout    Duration `json:"timeout,omitempty"`
 	TryTimeout Duration `json:"try_timeout,omitempty"`
 
-	// Retries is the maximum number of additional tries after the first. If it is nil, each caller
-	// uses its own default.
+	// Retries is the maximum number of times that a call is retried. If it is nil, each caller uses
+	// its own default.
 	Retries *int `json:"retries,omitempty"`
 
 	// Routes overrides the timeouts and retries for specific path prefixes; see [Policy.RouteFor].
 	Routes []Route `json:"routes,omitempty"`
 
-	// Access determines which callers may call the service. Only an operator can change it. When
-	// setting a policy, use nil to keep the current rules or a pointer to the zero value to remove
-	// them.
+	// Access holds the rules for who may call the service. Only an operator can change them. When
+	// you update a policy, nil keeps the current rules, and an empty Access removes them.
 	Access *Access `json:"access,omitempty"`
 
 	// The following fields are set by the registry. Values sent by a client are ignored.
@@ -111,11 +110,11 @@ type Route struct {
 }
 
 // RouteFor returns the effective settings for a path. It selects the route with the longest
-// matching prefix, if any, and fills in unset fields from the policy. The returned Timeout is never
-// nil; a value of zero means no timeout.
+// matching prefix, if any. The returned Timeout is never nil; a value of zero means no timeout.
 //
-// There is one exception: if the route extends or disables the policy's Timeout, it does not
-// inherit TryTimeout, which would otherwise cut its calls short.
+// Fields that the route does not set are inherited from the policy. The exception is TryTimeout,
+// which is not inherited if the route lengthens or disables Timeout. Otherwise, the policy's
+// TryTimeout would cut off the slow calls that the route is meant to allow.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {
@@ -157,7 +156,7 @@ func (s Split) UnlistedShare() float64 {
 	return hundredths / 100
 }
 
-// Lists reports whether the split assigns an explicit share to version, even a share of zero.
+// Lists reports whether version has an entry in the split, even if its share is zero.
 func (s Split) Lists(version string) bool {
 	_, listed := s[version]
 	return listed
@@ -228,8 +227,9 @@ func (p *Policy) document() string {
 	return string(encoded)
 }
 
-// SetPolicy returns the policy that results from replacing old with next, or old itself if nothing
-// changed. The old policy may be nil, and next must be normalized.
+// SetPolicy applies a policy update and returns the resulting policy. Pass the current policy as
+// old, or nil if there is none. Pass the requested policy, normalized, as next. If the update
+// changes nothing, SetPolicy returns old.
 func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	next.Access = cmp.Or(next.Access, old.AccessRules())
 	if next.Access.IsEmpty() {

@@ -11,9 +11,9 @@ import (
 // successor with its next heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether the process identified by registrationID has been replaced, meaning
-// that the instance is now registered with a different registration ID. It returns false if either
-// registrationID or the instance's own registration ID is empty.
+// Supersedes reports whether another process has taken over the instance from the process with the
+// given registration ID. This is the case if registrationID and i.RegistrationID are both non-empty
+// and differ.
 func (i *Instance) Supersedes(registrationID string) bool {
 	if registrationID == "" || i.RegistrationID == "" {
 		return false

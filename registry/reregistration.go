@@ -4,9 +4,10 @@ import (
 	"slices"
 )
 
-// Register applies the registration of a normalized instance as described in [Registry.Register].
-// For a new instance, old is nil. Register returns [ErrSuperseded] if the registering process has
-// already been superseded.
+// Register returns the instance that results from registering i; see [Registry.Register] for the
+// rules. The instance i must be normalized. Pass the currently registered instance as old, or nil
+// if there is none. Register returns [ErrSuperseded] if a newer process has already taken over the
+// instance.
 //
 // Every registration starts a new lease and restarts the TTLs of the instance's checks. If the
 // previous lease had expired, the latest report and the check results are discarded. When a new

@@ -40,8 +40,7 @@ const (
 	// step of its rollout.
 	FirstStepCap = 5
 
-	// RolloutGracePeriod is how long the canary or the baseline may be down before the rollout is
-	// ended.
+	// RolloutGracePeriod is how long a rollout continues while the canary or the baseline is down.
 	RolloutGracePeriod = 30 * time.Second
 
 	fullShare = 100 // in percent
@@ -52,8 +51,8 @@ type Rollout struct {
 	Version string       `json:"version"`
 	State   RolloutState `json:"state"`
 
-	// Cap is the maximum percentage of traffic that the canary receives during the first step. It
-	// is zero after that step.
+	// Cap limits the canary's percentage of traffic during the first step of the rollout. After
+	// that step, Cap is zero, which means no limit.
 	Cap float64 `json:"cap,omitempty"`
 
 	// RolloutDetails is populated only on the nodes. It is not sent to watchers of the service,
@@ -129,8 +128,9 @@ func (rs Rollouts) IsRejected(version string) bool {
 	return r != nil && r.State == RolloutRolledBack
 }
 
-// InBaseline reports whether version has been accepted into the baseline. The empty version always
-// belongs to the baseline, as does any version that fails [ValidateVersion].
+// InBaseline reports whether version has been accepted into the baseline. A version that is empty
+// or invalid (see [ValidateVersion]) cannot be rolled out, so it always counts as part of the
+// baseline.
 func (rs Rollouts) InBaseline(version string) bool {
 	if r := rs.Find(version); r != nil {
 		return r.State.Accepted()
@@ -138,9 +138,9 @@ func (rs Rollouts) InBaseline(version string) bool {
 	return ValidateVersion(version) != nil
 }
 
-// Split returns the traffic split that results from the rollouts, given the healthy instances that
-// a caller knows about. It lists the canary and any rejected versions; the remaining traffic goes
-// to the baseline. The split is empty if all instances belong to the baseline.
+// Split computes the traffic split between the given healthy instances. The result assigns a share
+// to the canary and 0% to each rejected version; the remaining traffic goes to the baseline. The
+// result is empty if all instances belong to the baseline.
 func (rs Rollouts) Split(healthy iter.Seq[*Instance]) Split {
 	if len(rs) == 0 {
 		return nil

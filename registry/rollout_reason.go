@@ -5,9 +5,9 @@ package registry
 type RolloutReason struct {
 	Code RolloutReasonCode `json:"code"`
 
-	// Canary and Baseline hold the statistics observed by the leader. The values used in the
-	// comparison may be based on recent calls only, rather than on the whole rollout. Both fields
-	// are zero if an operator or a newer version ended the rollout.
+	// Canary and Baseline hold the call statistics that the leader used to decide the outcome. Some
+	// values may cover only recent calls rather than the whole rollout. Both fields are zero if the
+	// rollout was ended by an operator or superseded by a newer version.
 	Canary   RolloutStats `json:"canary,omitzero"`
 	Baseline RolloutStats `json:"baseline,omitzero"`
 
@@ -16,8 +16,8 @@ type RolloutReason struct {
 	SupersededBy string `json:"superseded_by,omitempty"`
 }
 
-// RolloutStats holds the statistics for either the canary or the baseline during a rollout. Only
-// the first try of each call is counted.
+// RolloutStats holds the statistics for either the canary or the baseline during a rollout. Retries
+// are not counted.
 type RolloutStats struct {
 	Calls        uint64 `json:"calls"`
 	Successful   uint64 `json:"successful"`    // calls with a status below 400
@@ -29,8 +29,9 @@ type RolloutStats struct {
 	// fail at the same time count as one crash.
 	Crashes uint64 `json:"crashes"`
 
-	// Median and P90 are latency percentiles, excluding errors and calls during the warm-up period.
-	// They are zero if no calls qualify.
+	// Median and P90 are the 50th and 90th percentiles of call latency. Calls that returned an
+	// error or were made during warm-up are excluded. Both fields are zero if there are no other
+	// calls.
 	Median Duration `json:"median"`
 	P90    Duration `json:"p90"`
 }
@@ -58,8 +59,8 @@ const (
 	// [RolloutGracePeriod].
 	VerdictBaselineUnhealthy RolloutReasonCode = "baseline_unhealthy"
 
-	// VerdictBaselineFailing means that most calls to the baseline kept failing throughout
-	// [RolloutGracePeriod].
+	// VerdictBaselineFailing means that most calls to the baseline failed during an entire grace
+	// period; see [RolloutGracePeriod].
 	VerdictBaselineFailing RolloutReasonCode = "baseline_failing"
 
 	// VerdictNoTraffic means that the canary and the baseline could not be compared because one of
@@ -73,8 +74,8 @@ const (
 	// baseline.
 	VerdictFailures RolloutReasonCode = "failures"
 
-	// VerdictClientErrors means that the canary had a higher combined rate of client errors, failed
-	// calls and stalled calls than the baseline.
+	// VerdictClientErrors means that the canary had a higher error rate than the baseline when
+	// client errors (4xx) were counted along with failed and stalled calls.
 	VerdictClientErrors RolloutReasonCode = "client_errors"
 
 	// VerdictMostFailed means that most calls to the canary failed, regardless of how the baseline
@@ -102,8 +103,11 @@ const (
 // VerdictSuperseded means that another new version started while the rollout was in progress. The
 // canary is normally rolled back.
 //
-// However, the canary is accepted ([RolloutSkipped]) if it has passed the first step and has more
-// healthy instances than the baseline has registered instances.
+// The canary is accepted instead ([RolloutSkipped]) if it has already replaced most of the
+// baseline. This requires both of the following:
+//
+//   - The rollout is past its first step.
+//   - The canary's healthy instances outnumber all baseline instances, healthy or not.
 const VerdictSuperseded RolloutReasonCode = "superseded"
 
 // RolloutReasonCodes returns a new slice containing all reason codes.

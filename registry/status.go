@@ -42,7 +42,7 @@ func (i *Instance) updateStatus() {
 // discovery returns only such instances.
 func (i *Instance) Discoverable() bool { return i.Status == Healthy && !i.Maintenance.Enabled }
 
-// OnlyExpired reports whether the instance's lease has expired and the instance would otherwise be
+// OnlyExpired reports whether an expired lease is the only reason that the instance is not
 // discoverable.
 func (i *Instance) OnlyExpired() bool {
 	revived := *i
@@ -51,8 +51,9 @@ func (i *Instance) OnlyExpired() bool {
 	return i.Expired && revived.Discoverable()
 }
 
-// Preserved reports whether self-preservation is keeping the instance in discovery; see
-// [Check.Preserved].
+// Preserved reports whether the instance is being kept in discovery even though it does not respond
+// to a health check. This safeguard, called self-preservation, applies when too many instances of a
+// service stop responding at once; see [Check.Preserved].
 func (i *Instance) Preserved() bool {
 	return i.Discoverable() && slices.ContainsFunc(i.Checks, func(c Check) bool { return c.Preserved })
 }
@@ -99,8 +100,9 @@ func (r Report) Normalize() Report {
 	return r
 }
 
-// Validate returns an [InvalidError] if the report, which must be normalized, is invalid. The check
-// argument names the check that the report is for; it is empty for a report on the instance itself.
+// Validate returns an [InvalidError] if the report is invalid. Call [Report.Normalize] first. The
+// check argument is the name of the health check being reported on, or "" if the report describes
+// the instance as a whole.
 func (r Report) Validate(check string) error {
 	statuses := []Status{Healthy, Unhealthy, Unknown}
 	if check != "" {

@@ -166,7 +166,8 @@ func (c *Check) validateProbe(prefix string) error {
 
 func (c *Check) validateTimeout(field string) error {
 	if longest := min(c.Interval, Duration(MaxCheckTimeout)); c.Timeout <= 0 || c.Timeout > longest {
-		return invalid(field, "must be positive and at most %v, not %v; the limit is the check interval, capped at %v",
+		return invalid(field,
+			"must be positive and at most %v, not %v; a timeout cannot exceed the check interval or %v",
 			longest, c.Timeout, Duration(MaxCheckTimeout))
 	}
 	return nil
@@ -249,7 +250,7 @@ func forbiddenHeader(name string) string {
 			"serve the health endpoint without authentication"
 	case "Connection", "Content-Length", "Expect", "Http2-Settings", "Keep-Alive", "Proxy-Authenticate",
 		"Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade":
-		return "connection-level headers are managed by the registry"
+		return "connection-level headers are set by the health checker"
 	default:
 		return ""
 	}

@@ -11,8 +11,9 @@ import (
 	"unicode/utf8"
 )
 
-// These constants are the limits on names, strings and checks. Other fields have limits that are
-// not exported. If a value exceeds a limit, the [InvalidError] says what the limit is.
+// These constants limit the size of names and other strings, and the number and timeout of health
+// checks. Not all limits are exported. When a value exceeds a limit, the [InvalidError] states the
+// limit.
 const (
 	MaxNameBytes          = 128   // maximum length of a service name or instance ID
 	MaxOutputBytes        = 4_096 // maximum length of a report's output; see [Report.Normalize]

@@ -320,7 +320,7 @@ func TestStartWithOlderLogOrCheckpoint(t *testing.T) {
 		n.stop()
 		newer := network.clone(n)
 		replaceFile(t, n.path("raft/raft.db"), old.path("raft/raft.db"))
-		n.wantStartError("lost or replaced by an older copy", "checkpoint includes entry", "let it rejoin")
+		n.wantStartError("lost or replaced by an older copy", "is ahead of both the log", "let it rejoin")
 
 		replaceFile(t, newer.path("state.db"), old.path("state.db"))
 		newer.mustStart()

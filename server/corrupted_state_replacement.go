@@ -151,7 +151,8 @@ func (s *Server) quarantineState() error {
 		case err != nil:
 			return err
 		default:
-			s.config.Logger.Warn("state was corrupted, moved file to quarantine", "file", name, "moved_to", to)
+			s.config.Logger.Warn("quarantined file because the node's state was corrupted",
+				"file", name, "moved_to", to)
 		}
 	}
 	return nil

@@ -36,7 +36,7 @@ func (s *Server) registerMetrics() error {
 		metric.Gauge("muster_disk_free_bytes", "Free space on the data directory's file system, in bytes.", nil,
 			func() float64 { return float64(s.disk.Latest().Free) }),
 		metric.Gauge("muster_disk_reserve_bytes",
-			"Disk space held in reserve, in bytes. This node rejects writes when less than this is free.", nil,
+			"Minimum free disk space, in bytes, below which this node rejects writes.", nil,
 			func() float64 { return float64(s.disk.Latest().Reserve) }),
 		metric.Gauge("muster_disk_low", "1 if this node is rejecting writes because its disk is nearly full.", nil,
 			func() float64 { return metric.Bool(s.disk.Latest().Low) }),

@@ -1,12 +1,12 @@
-// Package store holds a node's replicated state. A [State] is a fixed list of tables, and hashing,
-// snapshots, backups, restores and checkpoints all iterate over that list. To add a table,
-// implement [Loadable] and add the new type to the list in tables.go.
+// Package store holds a node's replicated state. A [State] consists of a fixed list of tables. The
+// code for hashing, snapshots, backups, restores and checkpoints iterates over that list. To add a
+// table, implement [Loadable] and add the new type to the list in tables.go.
 //
 // This package and the following subpackages perform no file I/O:
 //
 //   - store/table: the abstractions common to all tables
 //   - store/catalog: the tables of instances, services, policies and maintenance records
-//   - store/history: the table of transitions
+//   - store/history: the table of past events
 //
 // On-disk storage is handled by separate packages:
 //

@@ -83,8 +83,8 @@ func loadCredentials(source Credentials, log *slog.Logger) (_ *credentials, err 
 		c.source.Token, err = auth.ParseSecret(string(source.Token))
 	}
 	if auth.Secret(source.TokenFile).WellFormed() && err != nil {
-		err = errors.New("cannot load the token file, and its path looks like a token secret; " +
-			"specify the path of a file that contains the secret, not the secret itself")
+		err = errors.New("the token file path looks like a token secret; " +
+			"save the secret to a file and specify that file's path instead")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read token: %w", err)

@@ -6,14 +6,16 @@
 // first and carry an idempotency key, so a retried write is applied only once. [Watch] and
 // [Watcher] read the event stream and resume it on another node after a failure.
 //
-// A single unresponsive node never stalls a call for long. See hedge.go for hedged tries,
-// ready_node.go for calls that cannot be hedged, and watch_probe.go for watches.
+// A single unresponsive node never stalls a call or a watch for long.
 //
-// A client with a session has monotonic reads: it never sees data older than what it has already
-// seen, regardless of which node responds. The client does not cache responses.
+// If [Options].Session is set, reads are monotonic: the client never sees data older than what it
+// has already seen, regardless of which node responds. The client does not cache responses.
 //
-// The client does no background work, except that a pending dial or a try that lost to a faster one
-// can outlive its call. To keep the list of nodes up to date, run [KeepEndpointsFresh].
+// The client runs no background tasks, although a pending dial or an abandoned request can outlive
+// its call. To keep the list of nodes up to date, run [KeepEndpointsFresh].
 //
 // Because the public SDK depends on this package, it must not import Raft, bbolt or memberlist.
 package apiclient
+
+// For the handling of unresponsive nodes, see hedge.go (hedged tries), ready_node.go (calls that
+// cannot be hedged) and watch_probe.go (watches).

@@ -115,8 +115,8 @@ func (t *tlsTransport) verifyingIdentity(byName *tls.Config) *tls.Config {
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		cluster := t.credentials.clusterName.Load()
 		if cluster == nil {
-			return errors.New("cannot verify discovered node: the cluster name is unknown, " +
-				"because none of the configured addresses has presented a node certificate")
+			return errors.New("cannot verify discovered node: cluster name is unknown " +
+				"(it is read from a node certificate, but no configured address has presented one)")
 		}
 		if err := auth.VerifyNode(s.PeerCertificates, byName.RootCAs, *cluster); err != nil {
 			return &tls.CertificateVerificationError{Err: err}

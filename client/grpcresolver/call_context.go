@@ -41,8 +41,8 @@ func withCallOption(ctx context.Context, set func(*callOptions)) context.Context
 }
 
 // WithKey returns a copy of ctx that carries an affinity key, such as a user ID. With the
-// "rendezvous" strategy, calls with the same key go to the same instance. If the service's policy
-// has a traffic split, they go to the same version regardless of the strategy.
+// "rendezvous" strategy, calls with the same key go to the same instance. With any strategy, a
+// traffic split sends calls with the same key to the same version.
 func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
@@ -62,17 +62,17 @@ func WithFilter(ctx context.Context, expression string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.filter = expression })
 }
 
-// WithStream returns a copy of ctx that marks calls as long-lived, such as long polls. As with
-// streaming RPCs, their latency is not measured, and they do not count as load when other calls are
-// balanced.
+// WithStream returns a copy of ctx that marks calls as long-lived. Use it for long polls, for
+// example. The load balancer does not measure the latency of these calls, and ignores them when it
+// picks an instance for an ordinary call. Streaming RPCs are treated the same way.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
 
-// Instance returns a call option that records which instance handled the call, and stores it in i.
-// If the call was retried, i holds the instance of the last try. As with [grpc.Peer], read i only
-// after the call has completed. The instance's tags and metadata must not be modified. This option
-// requires the interceptors from this package.
+// Instance returns a call option that sets *i to the instance that handled the call. If the call
+// was retried, this is the last instance tried. As with [grpc.Peer], read *i only after the call
+// has completed. The instance's tags and metadata must not be modified. This option requires the
+// interceptors from this package.
 func Instance(i *registry.Instance) grpc.CallOption { return instanceOption{instance: i} }
 
 type instanceOption struct {

@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// CallerOf returns the name of the service that made the current call. Use it in the handlers of a
-// server that listens on client.Client.Listener. It returns "" for callers without an identity and
-// for health checks.
+// CallerOf returns the name of the service that made the current call. Use it in gRPC handlers. The
+// server must use a listener from client.Client.Listener. CallerOf returns "" for health checks and
+// for callers that have no mTLS identity.
 func CallerOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		return mtls.CallerAt(p.LocalAddr)

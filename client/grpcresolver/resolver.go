@@ -77,9 +77,9 @@ func WithBalancer(opts ...lb.Option) Option {
 // interceptors, and keepalive settings. Credentials are not included. DialOptions returns the same
 // errors as New.
 //
-// Put your own options after the returned ones, which would otherwise override your
-// [grpc.WithDefaultServiceConfig]. For targets with a scheme other than muster, only the keepalive
-// settings have an effect.
+// Pass your own dial options after the returned ones. The order matters because the returned
+// options include [grpc.WithDefaultServiceConfig], which would override yours. For targets with a
+// scheme other than muster, only the keepalive settings have an effect.
 //
 // On Linux, the keepalive settings close a connection if sent data goes unacknowledged for 15
 // seconds. Pings are sent only every 5 minutes, because by default gRPC servers disconnect clients

@@ -14,27 +14,25 @@
 // # Guarantees
 //
 //   - With the default options, a call that would succeed with plain net/http receives the same
-//     response through the mesh. There is one exception: if connections to a service have been
-//     timing out, each of its instances is limited to one call at a time until it accepts a
-//     connection.
+//     response through the mesh. The one exception is a service whose connections have been timing
+//     out. Each instance of such a service is limited to one call at a time until a connection to
+//     that instance succeeds.
 //   - A request that may have reached an instance is retried only if its method is idempotent, or
 //     if the caller or the service's policy allows it. By default, it is retried at most once. A
 //     request that was never sent can be retried on another instance regardless of its method.
 //   - A retry goes to an instance that the call has not tried yet, if there is one.
-//   - If a rollout's canary responds to a GET or HEAD request with status 500, the request is
-//     retried only on the baseline.
+//   - During a rollout, if the canary version responds to a GET or HEAD request with status 500,
+//     any retry goes to the baseline version.
 //   - Retries and hedged requests stay within the service's retry budget. Resending a request
 //     because a reused connection was closed does not count against the budget.
-//   - If a call cannot be retried, or the retry receives no response, the caller gets the most
-//     recent response that did arrive. An error is returned only if no try received a response.
-//   - A call counts toward the load of its instance until the response headers arrive. If the
-//     response body is truncated later, that still counts as a failure of the instance.
+//   - If every try fails, the caller gets the last response received. An error is returned only if
+//     there was no response at all.
+//   - For load balancing, a call counts as in flight until the response headers arrive. A truncated
+//     response body still counts as a failure of the instance.
 //
 // This package does not follow redirects or store cookies; [net/http.Client] does that.
-//
-// # Reading the code
-//
+package mesh
+
 // transport.go resolves the service. call.go runs the tries and decides when to retry. try.go
 // implements the three steps of a try: getting a connection, sending the request, and receiving the
 // response. slow_connect.go and hedge.go start a parallel try when one is slow.
-package mesh

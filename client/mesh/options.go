@@ -77,8 +77,8 @@ func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// WithOnChange sets a callback for balancer events. Do not pass [lb.WithOnChange] to [WithBalancer]
-// instead, because that disables the metrics for those events.
+// WithOnChange sets a callback for balancer events. Use this option rather than passing
+// [lb.WithOnChange] to [WithBalancer], which would disable the metrics for those events.
 func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChange = f } }
 
 // WithServices sets the function that maps a URL to a service name. If the function returns false,
@@ -87,10 +87,12 @@ func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChang
 // By default, two kinds of hosts are treated as services: NAME.service.muster, and names without
 // dots, such as payments. IP addresses and localhost are never services. The port is ignored.
 //
-// As in DNS, TAG.NAME.service.muster selects the instances of NAME that have the tag. This also
-// works with a custom function, provided that it returns NAME for that host. Because a dot
-// separates the tag from the name, calling a service whose name contains a dot requires a custom
-// function.
+// The host TAG.NAME.service.muster selects the instances of service NAME that are tagged TAG, as it
+// does in Muster's DNS interface. Tags also work with a custom function if the function maps that
+// host to NAME.
+//
+// The default rules cannot address a service whose name contains a dot. Use a custom function for
+// such services.
 func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
@@ -104,11 +106,11 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
 // WithRetries sets the maximum number of retries per call, overriding the service's policy. Zero
-// limits each call to a single try. Tries that failed before the request was sent do not count
-// toward the limit.
+// limits each call to a single try. With any other value, tries that fail before the request is
+// sent do not count toward the limit.
 //
-// The default is 1. It is low because the request itself may be what crashes an instance, and
-// because retries multiply along a chain of services.
+// The default is only 1, for two reasons: a request that crashed one instance could crash the next,
+// and retries multiply along a chain of services.
 func WithRetries(n int) Option { return func(o *options) { o.retries = new(max(0, n)) } }
 
 // WithBudget sets the retry budget, which limits the retries and hedged requests to each service.
@@ -168,15 +170,16 @@ func withCallOption(ctx context.Context, set func(*callOptions)) context.Context
 }
 
 // WithKey returns a copy of ctx that carries an affinity key, such as a user ID. With the
-// "rendezvous" strategy, calls with the same key go to the same instance. If the service's policy
-// has a traffic split, they go to the same version regardless of the strategy.
+// "rendezvous" strategy, calls with the same key go to the same instance. With any strategy, a
+// traffic split sends calls with the same key to the same version.
 func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
 
-// WithStream returns a copy of ctx that marks calls as long-lived, such as long polls. Their
-// latency is not measured, and they do not count as load when other calls are balanced. Server-sent
-// events and upgraded connections are detected automatically.
+// WithStream returns a copy of ctx that marks calls as long-lived. Use it for long polls, for
+// example. The load balancer does not measure the latency of these calls, and ignores them when it
+// picks an instance for an ordinary call. Server-sent events and upgraded connections are detected
+// automatically.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }

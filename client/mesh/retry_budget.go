@@ -11,9 +11,9 @@ import (
 // Budget is a retry budget. It limits retries and hedged requests so that they do not overload a
 // service that is already struggling.
 //
-// The budget is measured over a 10-second window. It is the sum of a fraction of the calls (Share)
-// and a fixed rate (Floor). With the defaults, retries may add 20% to the number of calls, plus one
-// retry per second.
+// By default, retries may add 20% to the number of calls (Share), plus one retry per second
+// (Floor). For example, 100 calls in 10 seconds allow 30 retries. Calls and retries are counted
+// over a 10-second window.
 type Budget struct {
 	Share float64 // retries allowed per call; defaults to 0.2, and a negative value means 0
 	Floor float64 // additional retries allowed per second; defaults to 1, and a negative value means 0

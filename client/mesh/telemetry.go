@@ -68,8 +68,9 @@ func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*
 	t := &telemetry{
 		tracer: o.tracers.Tracer(scope), propagator: o.propagator, onChange: o.onChange,
 		clientSpan: []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
-		picks:      counter("lb.picks", "{pick}", "Number of load balancer picks. Failed picks have an error.type."),
-		rejected:   counter("breaker.rejected", "{pick}", "Number of picks rejected because all breakers were open."),
+		picks: counter("lb.picks", "{pick}",
+			"Number of load balancer picks. The error.type attribute is set if the pick failed."),
+		rejected: counter("breaker.rejected", "{pick}", "Number of picks rejected because all breakers were open."),
 		exhausted: counter("retry.budget.exhausted", "{try}",
 			"Number of retries and hedged requests denied by the retry budget."),
 		ejections:           counter("lb.ejections", "{ejection}", "Number of instances ejected as outliers."),

@@ -25,7 +25,8 @@ var (
 )
 
 // TryError is returned when a call fails after trying at least one instance. It describes the last
-// try that sent the request or, if the request was never sent, a try that failed before sending it.
+// try that sent the request. If no try got that far, it describes an earlier failure instead, such
+// as a connection error.
 type TryError struct {
 	Service  string
 	Instance string // instance ID
@@ -128,7 +129,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 //
 // If the call fails after an instance was tried, the error is a [*TryError]. Otherwise nothing was
 // sent, and the error is [ErrClosed], [ErrRefused], or an error from package lb or registry. If the
-// cached instances may be stale, the error also explains why; see [lb.AddCacheError].
+// instance list could not be refreshed, the error also includes the reason; see [lb.AddCacheError].
 //
 // RoundTrip returns as soon as the request context is done, even if it is still reading the request
 // body. In that case it closes the body, as documented for [http.Request]. Over HTTP/1, this

@@ -10,7 +10,7 @@ import (
 )
 
 // errTryTimeout ends a try that has waited too long.
-var errTryTimeout = fmt.Errorf("try timed out: %w", context.DeadlineExceeded)
+var errTryTimeout = fmt.Errorf("per-try timeout expired: %w", context.DeadlineExceeded)
 
 // tryTimer limits the time until a try has its response headers. A deadline of the context would
 // also end the response body. It is safe for concurrent use after start.

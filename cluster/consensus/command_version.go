@@ -11,7 +11,7 @@ import (
 // All nodes support version 1.
 func (c EncodedCommand) checkVersion(supported func() int) error {
 	if c.Version > 1 && c.Version > supported() {
-		return fmt.Errorf("%w: this operation requires command version %d, which not all nodes support; "+
+		return fmt.Errorf("%w: some nodes do not support this operation (it requires Raft command version %d); "+
 			"upgrade all nodes first", fault.ErrNodeTooOld, c.Version)
 	}
 	return nil

@@ -33,10 +33,10 @@ func (n *Node) Diverged() error {
 func (n *Node) markDiverged(applied uint64) error {
 	err := fmt.Errorf("%w: this node has applied writes up to index %d that the leader does not have, "+
 		"probably because voters were restored from old disk snapshots. "+
-		"Save the state of each node with 'muster snapshot save --stale'. "+
-		"Then, on each node that was not restored, empty the data directory and restart the node. "+
-		"Also restart any other node that reports this error. "+
-		"Finally, use 'muster snapshot restore' to restore the state you want to keep", fault.ErrNotReady, applied)
+		"To recover: (1) save the state of each node with 'muster snapshot save --stale'; "+
+		"(2) on each node that was not restored, empty the data directory and restart the node; "+
+		"(3) restart any other node that reports this error; "+
+		"(4) load the state you want to keep with 'muster snapshot restore'", fault.ErrNotReady, applied)
 	if n.diverged.CompareAndSwap(nil, &err) {
 		n.log.Error("local Raft log has diverged from the leader", "error", err)
 	}

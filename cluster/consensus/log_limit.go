@@ -99,7 +99,7 @@ func (n *Node) checkLogSpace(size int) error {
 		return nil
 	}
 	n.logRefusals.Add(1)
-	return fmt.Errorf("%w (limit log_bytes): the leader's Raft log has reached %d MiB; "+
+	return fmt.Errorf("%w (limit=log_bytes): the leader's Raft log has reached %d MiB; "+
 		"writes larger than %d KiB are rejected until the next snapshot completes",
 		fault.ErrOverloaded, limit>>20, smallWriteBytes>>10)
 }

@@ -1,4 +1,4 @@
-// Package consensus replicates a log of opaque commands using hashicorp/raft. It elects a leader,
+// Package consensus uses hashicorp/raft to replicate a log of opaque commands. It elects a leader,
 // forwards commands and other RPCs to the leader, and verifies that reads are up to date. The
 // membership package decides which nodes participate, and the workaround package compensates for
 // bugs in the Raft library.

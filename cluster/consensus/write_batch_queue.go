@@ -98,7 +98,7 @@ func (b *batcher) enqueue(commands ...EncodedCommand) []*proposal {
 			p.finish(nil, fault.ErrNotLeader)
 		case !b.hasRoom(len(c.Data)):
 			b.refusals.Add(1)
-			p.finish(nil, fmt.Errorf("%w (limit queued_writes): %d writes (%d KiB) are queued %s",
+			p.finish(nil, fmt.Errorf("%w (limit=queued_writes): %d writes (%d KiB) are queued %s",
 				fault.ErrOverloaded, len(b.queue), b.bytes>>10, b.where))
 		default:
 			b.queue = append(b.queue, p)

@@ -243,7 +243,7 @@ func (g *Gossip) JoinProblem() string {
 	case len(*failures) > 0:
 		return "join addresses: " + describeFailures(*failures)
 	case g.isAlone():
-		return "the only join address is this node's own"
+		return "the join setting lists only this node's own address"
 	}
 	return ""
 }

@@ -80,7 +80,7 @@ type checkedConn struct {
 	message io.Reader // nil until the message was checked
 }
 
-var errGossipMessage = errors.New("gossip message is compressed, too large, or not in the plaintext format")
+var errGossipMessage = errors.New("invalid gossip message: must be uncompressed plaintext within the size limit")
 
 func (c *checkedConn) Read(b []byte) (int, error) {
 	if c.message == nil {

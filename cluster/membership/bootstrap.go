@@ -88,7 +88,7 @@ func missingVoters(expected int, voters, nodes []peer.Info) error {
 
 	reasons := []string{fmt.Sprintf(
 		"found %d of %d expected voters (%s); start the others with bootstrap-expect set to %d, "+
-			"and point their join setting at the gossip address of one of the listed nodes",
+			"and add the gossip address of a running voter to their join setting",
 		len(voters), expected, strings.Join(names, ", "), expected)}
 	for _, n := range nodes {
 		if canFormCluster(n) && n.BootstrapExpect != expected {

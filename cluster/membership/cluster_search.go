@@ -67,8 +67,8 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	case vote != nil:
 		first := vote.Voters[0]
 		return waitingError{fmt.Errorf(
-			"this node agreed to bootstrap cluster %s and is waiting for node %q at %s to complete the bootstrap; "+
-				"restart that node; if it is permanently lost, empty the data directories of all initial voters",
+			"bootstrap of cluster %s is incomplete: waiting for node %q at %s; "+
+				"restart that node or, if it is permanently lost, empty the data directories of all initial voters",
 			vote.ClusterID, first.Name, first.PeerAddr)}
 	case len(members) > 0:
 		return m.joinVia(ctx, members)
@@ -123,8 +123,8 @@ func membersOf(nodes []peer.Info, clusters ...string) []peer.Info {
 func (m *Manager) WaitsFor() string {
 	if id := m.JoinedCluster(); id != "" {
 		return fmt.Sprintf("this node joined cluster %s and is waiting to hear from the leader; "+
-			"if this persists, the leader cannot connect to %s, "+
-			"so check the firewall and the peer-addr and advertise-peer settings",
+			"if this persists, make sure the leader can connect to %s "+
+			"(check the firewall and the peer-addr and advertise-peer settings)",
 			id, m.peers.Self().PeerAddr)
 	}
 

@@ -23,8 +23,8 @@ const callJoin rpc.Method[peer.Member, string] = "join"
 func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 	for _, n := range members[1:] {
 		if n.ClusterID != members[0].ClusterID {
-			return fmt.Errorf("the join addresses lead to two different clusters, %s (node %q) and %s (node %q); "+
-				"all join addresses must belong to the same cluster; "+
+			return fmt.Errorf("join addresses must belong to one cluster, "+
+				"but found two different clusters: %s (node %q) and %s (node %q); "+
 				"if you ran 'muster recover', stop any node that still has the old cluster's data",
 				members[0].ClusterID, members[0].Name, n.ClusterID, n.Name)
 		}
@@ -87,7 +87,7 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		len(node.PeerAddr) > memberlist.MetaMaxSize
 	malformed := node.Name == "" || peer.ParseMember(node.RaftAddress()) != node
 	if tooLong || malformed {
-		return errors.New("invalid node name, Raft ID or address: value is empty, is too long, or contains '/' or '@'")
+		return errors.New("node name, Raft ID or address is empty, too long, or contains '/' or '@'")
 	}
 
 	for _, other := range m.leaderView() {
@@ -97,7 +97,7 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		sameName := other.Name == node.Name || other.CurrentName() == node.Name
 		if sameName && other.FailingFor < replaceAfter {
 			return fmt.Errorf("the name %q is in use by a live node (%s); set a different node-id, "+
-				"or wait until that node has been unreachable for %s if you want to replace it",
+				"or, to replace that node, wait until it has been unreachable for %s",
 				node.Name, other.RaftID, replaceAfter)
 		}
 	}

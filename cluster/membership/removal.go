@@ -65,7 +65,7 @@ func (m *Manager) handleRemove(ctx context.Context, request removeRequest) (none
 
 	name := m.peers.NameOf(member.RaftID)
 	err = m.raft.ChangeMember(ctx, raft.RemoveServer, member)
-	audit.Log(m.log, slog.LevelInfo, err, "removed node on request",
+	audit.Log(m.log, slog.LevelInfo, err, "removed node from the cluster",
 		"node", name, "raft_id", member.RaftID, "forced", request.Force, "reason", request.Reason)
 	return none, err
 }
@@ -121,8 +121,9 @@ func (m *Manager) watchRemoval(ctx context.Context) {
 
 		if refusal := m.peers.RefusedAsCopy(); refusal != nil {
 			m.setRemoved(ctx, fmt.Sprintf(
-				"%s. If this node is the copy, stop it; 'muster recover' can then turn it into a separate cluster. "+
-					"If it is the original, stop the other process and restart this one",
+				"%s. If this data directory is the copy, stop this process "+
+					"(to turn the copy into a separate cluster, run 'muster recover'). "+
+					"If this data directory is the original, stop the other process and restart this one",
 				refusal))
 		} else if shouldAsk && m.askRemoved(ctx) {
 			m.setRemoved(ctx, fmt.Sprintf(

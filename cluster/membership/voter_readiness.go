@@ -56,9 +56,10 @@ func (m *Manager) VoteError() error {
 	if m.voteConfirmed.Load() && m.isVoter() {
 		return nil
 	}
-	return fmt.Errorf("%w: this node is serving requests but is not a voter yet, so do not stop another node; "+
-		"this node will be promoted once it is healthy and all voters are responding "+
-		"(voters that have been unreachable for %s are ignored)",
+	return fmt.Errorf("%w: this node is serving requests but is not a voter yet; "+
+		"do not stop other nodes until it is promoted. "+
+		"Promotion requires this node to be healthy and all voters to respond, "+
+		"except those unreachable for at least %s",
 		fault.ErrNotReady, replaceAfter)
 }
 

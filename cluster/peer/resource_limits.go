@@ -151,10 +151,10 @@ func (p *Port) limitCall(
 		case err != nil && !time.Now().Before(deadline):
 			p.SlowCalls.Add(1)
 			return nil, fmt.Errorf(
-				"%w (limit peer_call_time): peer RPC request was not fully received within %s",
+				"%w (limit=peer_call_time): peer RPC request was not fully received within %s",
 				fault.ErrOverloaded, requestTimeout)
 		case isMember && !p.CallMemory.keep(memory, keepUpTo):
-			return nil, fmt.Errorf("%w (limit peer_call_memory): other peer RPCs are using all %d MiB on node %s",
+			return nil, fmt.Errorf("%w (limit=peer_call_memory): other peer RPCs are using all %d MiB on node %s",
 				fault.ErrOverloaded, p.CallMemory.capacity>>20, p.self.Addr)
 		}
 		return request, err

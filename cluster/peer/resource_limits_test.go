@@ -86,7 +86,7 @@ func TestUnfinishedCallsMakeRoomForOthers(t *testing.T) {
 		if _, err := pair.call(t, "echo", nil); err != nil {
 			t.Errorf("a small call: %v", err)
 		}
-		requireRefusal(t, <-oldest, "limit peer_call_memory")
+		requireRefusal(t, <-oldest, "limit=peer_call_memory")
 		if got := pair.callee.CallMemory.Refusals.Load(); got != 1 {
 			t.Errorf("%d refusals, want 1", got)
 		}
@@ -99,7 +99,7 @@ func TestLargeCallsLeaveRoomForSmallOnes(t *testing.T) {
 		go pair.call(t, "wait", make([]byte, maxRequest)) //nolint:errcheck // ends with the port
 		synctest.Wait()
 		_, err := pair.call(t, "echo", make([]byte, maxRequest))
-		requireRefusal(t, err, "limit peer_call_memory")
+		requireRefusal(t, err, "limit=peer_call_memory")
 		if _, err := pair.call(t, "echo", make([]byte, smallRequest)); err != nil {
 			t.Errorf("a small call: %v", err)
 		}
@@ -112,7 +112,7 @@ func TestSlowCallerHasADeadline(t *testing.T) {
 		start := time.Now()
 		select {
 		case err := <-pair.startUnfinished(t, 10):
-			requireRefusal(t, err, "limit peer_call_time")
+			requireRefusal(t, err, "limit=peer_call_time")
 		case <-time.After(time.Minute):
 		}
 		if took := time.Since(start); took != requestTimeout || pair.callee.SlowCalls.Load() != 1 {

@@ -87,7 +87,7 @@ func TestApplyPrunesOnlyItsOwnInstances(t *testing.T) {
 	const empty = "owner: databases\ninstances: []\n"
 	const other = "owner: other\ninstances: [{service: redis, id: b, address: 127.0.0.1, port: 2}]\n"
 	wantNoWrite(t, addr, "", func() {
-		applyText(t, addr, empty, "").wantOutput("--prune would deregister it", "0 changes")
+		applyText(t, addr, empty, "").wantOutput("use --prune to deregister it", "0 changes")
 		applyText(t, addr, other, "--prune").wantError(exitConflict, "by file:databases", "together with --prune")
 	})
 	applyText(t, addr, empty+"---\n"+other, "--prune").wantOutput("moved from file:databases", "2 changes")
@@ -152,7 +152,7 @@ func TestRegisterWarnsAboutKeptInstances(t *testing.T) {
 	defer kept.stop(exitOK)
 	kept.stdout.waitFor(t, "registered")
 	for _, test := range [][2]string{
-		{"web --ttl 1h", ""}, {"web --tag x", "be reverted"}, {"redis --id b", "file:databases"}, {"new", ""},
+		{"web --ttl 1h", ""}, {"web --tag x", "running process"}, {"redis --id b", "file:databases"}, {"new", ""},
 	} {
 		got := run(t, addr, "register --address 127.0.0.1 --port 1 "+test[0]).stderr
 		if !strings.Contains(got, test[1]) || (test[1] == "" && got != "") {

@@ -99,7 +99,7 @@ func TestDoctorBehindABalancer(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			addr := testutil.StartBalancer(t, append(serveThreeNodes(t, test.advertise), test.stopped...)...)
 			got := run(t, addr, "doctor").wantSuccess().stdout
-			if !strings.Contains(got, test.want) || !strings.Contains(got, "is being applied on n1, n2, n3") {
+			if !strings.Contains(got, test.want) || !strings.Contains(got, "keeping up: n1, n2, n3") {
 				t.Errorf("got\n%s\nwant %q and results of all nodes", got, test.want)
 			}
 		})

@@ -4,6 +4,6 @@
 // The command tree is defined in main.go. Each command group in the help output is implemented by
 // its own package, and package cli contains the code that all commands share.
 //
-// The command-line tests for all groups live in this package, because every additional test binary
-// that links the server takes several seconds to build.
+// The tests for all commands live in this package to keep builds fast. Each additional test binary
+// would link in the server, which takes several seconds.
 package main

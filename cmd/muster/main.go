@@ -57,12 +57,13 @@ service registry and a service mesh, with canary releases and mutual TLS, in a s
 To try it out, run 'muster demo', which starts a local cluster with sample services and a dashboard.
 To start an empty cluster for your own services, run 'muster dev'.`
 
-	commonRules = `The global flags and the flags of server, proxy, run and sync can also be set through environment
-variables (MUSTER_HTTP_ADDR for --http-addr) or in a YAML file (--config). The exceptions are --check, --dry-run and
---remove, which are accepted only on the command line, like the flags of all other commands.
+	commonRules = `Some flags can also be set in a YAML file (--config) or through environment variables, such as
+MUSTER_HTTP_ADDR for --http-addr. This applies to:
+  - the global flags
+  - the flags of the server, proxy, run and sync commands, except --check, --dry-run and --remove
 
 The command line overrides environment variables, which override the file. An empty environment variable is treated as
-unset. Anywhere else, an empty value is a usage error.
+unset. An empty value on the command line or in the file is a usage error.
 
 Commands try the --addr addresses in order and skip nodes that do not respond. Long-running commands such as proxy,
 run, sync and watch try them in random order to spread the load across the nodes.

@@ -17,7 +17,7 @@ func TestMaintenanceOutlastsDeregistration(t *testing.T) {
 		{register, ": healthy,maintenance ("},
 		{"maintenance", "w1  yes         -      disk"},
 		{"deregister web w1", "deregistered"},
-		{"maintenance web w1 off", "out of maintenance, but not registered"},
+		{"maintenance web w1 off", "out of maintenance (the instance is not currently registered)"},
 		{"maintenance -o yaml", "instances: []"},
 		{register, ": healthy ("},
 	} {

@@ -1,6 +1,7 @@
 // Command embedded demonstrates the registry, health checks, load balancing and circuit breakers in
-// a single process, without a Muster server. It calls three HTTP servers on loopback, takes each
-// out of rotation in a different way, and exits.
+// a single process, without a Muster server. It starts three local HTTP servers and balances calls
+// across them. It then shows three ways for a server to leave the rotation: an open circuit
+// breaker, a manual health report and a failed health check.
 //
 //	go run ./examples/embedded
 package main

@@ -1,5 +1,6 @@
-// Command hello is a service that registers itself using plain HTTP requests, which works from any
-// language. Go applications should use the client package instead, as the payments example does.
+// Command hello is a service that registers itself using plain HTTP requests. The same approach
+// works in any language. Go applications should use the client package instead, as the payments
+// example does.
 //
 //	make build && bin/muster dev            # a registry
 //	go run ./examples/hello                 # in a second terminal

@@ -13,9 +13,9 @@
 //   - An instance that refuses connections or does not respond is marked unhealthy only if a second
 //     node cannot reach it either. A node that loses network connectivity therefore cannot remove
 //     instances from discovery.
-//   - In each zone, at most one fifth of a service's instances are removed per minute because of
-//     timeouts. This limit is lifted once a third of the service's instances have responded since
-//     the timeouts began.
+//   - Removals caused by timeouts are rate-limited to one fifth of a service's instances per zone
+//     per minute. The limit is lifted if a third of the service's instances respond after the first
+//     timeout, because that shows that the network is working.
 //   - An instance that fails several times within a few minutes must keep passing its checks for
 //     some time before it becomes discoverable again.
 //

@@ -161,7 +161,7 @@ func (m *Manager) takeOver(ctx context.Context, term uint64) {
 		count, err := m.takeOverFrom(ctx, voter, term)
 		failed := err != nil && ctx.Err() == nil
 		if count > 0 || failed {
-			m.logger.Debug("asked voter how long ago each lease was renewed",
+			m.logger.Debug("requested lease renewal times from voter",
 				"raft_id", voter, "leases", count, "error", err)
 		}
 	})

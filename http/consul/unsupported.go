@@ -77,7 +77,7 @@ func readKeys(c *call) (Response, error) {
 	// A query with the index 1 follows an earlier read, which was logged already.
 	if c.params.Get("index") != "1" {
 		key := c.argument[:min(len(c.argument), maxLoggedKeyBytes)]
-		c.keyLog.Warn("client read from the Consul KV store, which is always empty in Muster",
+		c.keyLog.Warn("received a Consul KV read, but Muster has no KV store",
 			"key", key, "from", c.caller.Address)
 	}
 	return Response{Status: http.StatusNotFound}, c.readNothing()

@@ -1,7 +1,7 @@
-// Package allowedhost protects unauthenticated listeners from DNS rebinding. In this attack, a web
-// page makes its own domain resolve to 127.0.0.1, so that the browser allows it to access the
-// listener. Such requests can be recognized because their Host header still contains the page's
-// domain. See decision 24.
+// Package allowedhost protects unauthenticated listeners from DNS rebinding. In this attack, a
+// malicious site points its own domain at 127.0.0.1, which lets its pages reach local listeners
+// through the browser. The Host header of such a request still contains the attacker's domain, so
+// the request can be detected. See docs/decisions/0024-secure-or-insecure.md.
 package allowedhost
 
 import (
@@ -31,7 +31,7 @@ func Check(r *http.Request, allowed []string) error {
 	if !isDomainName || slices.Contains(allowed, name) {
 		return nil
 	}
-	return fmt.Errorf("unrecognized name %.260q in the Host header (possible DNS rebinding by a web page); "+
+	return fmt.Errorf("unrecognized name %.260q in the Host header (possible DNS rebinding attack); "+
 		"use an IP address or localhost, or add the name to the allowed-host setting", name)
 }
 

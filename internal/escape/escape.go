@@ -1,6 +1,6 @@
 // Package escape sanitizes client-supplied text so that it cannot inject terminal control sequences
-// or forge log lines. It is intended for whole messages, parts of which may come from a library. To
-// quote a single value, use %q instead.
+// or forge log lines. Use it on whole messages, such as a library error that embeds client input.
+// To quote a single value, use %q instead.
 package escape
 
 import (

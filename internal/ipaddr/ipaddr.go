@@ -1,5 +1,6 @@
-// Package ipaddr classifies IP addresses by the destination that a connection would actually reach.
-// It is intended for code that dials untrusted addresses.
+// Package ipaddr determines where a connection to an IP address would actually go. For example, an
+// IPv6 address can embed an IPv4 address. The package is intended for code that dials untrusted
+// addresses.
 package ipaddr
 
 import (

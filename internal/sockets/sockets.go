@@ -1,6 +1,7 @@
-// Package sockets lists the local machine's listening sockets and the processes that own them, and
-// identifies the user who opened a local connection. It relies on /proc and netlink and returns no
-// results on systems other than Linux. Only root can see the sockets of other users' processes.
+// Package sockets inspects the sockets on the local machine. It can list listening sockets with
+// their owning processes, and identify which user opened a local connection. It relies on /proc and
+// netlink, so it returns results only on Linux. Only root can see the sockets of other users'
+// processes.
 package sockets
 
 import (

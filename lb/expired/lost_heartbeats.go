@@ -1,9 +1,9 @@
 // Package expired decides which instances a caller keeps in rotation after their leases expire.
 //
-// When most of a service's leases expire at once, the instances are probably still healthy and only
-// their heartbeats are being lost, for example because the registry is overloaded or their token
-// has expired. If the registry were completely down, callers would keep using their caches. A
-// partially working registry must not cause a worse outcome than that.
+// When most of a service's leases expire at once, the likely cause is lost heartbeats rather than
+// failed instances. For example, the registry may be overloaded, or the instances' token may have
+// expired. Callers therefore keep using those instances, just as they would if the registry were
+// completely down.
 package expired
 
 import (
@@ -104,7 +104,7 @@ func (k *Keeper) log(kept, healthy int) {
 	case k.Logger == nil || k.keeping == wasKeeping:
 	case k.keeping:
 		k.Logger.Warn("most leases expired, keeping expired instances in rotation",
-			"hint", "the instances may be healthy but their heartbeats are not reaching the registry",
+			"hint", "the instances may still be healthy; check whether their heartbeats can reach the registry",
 			"service", k.Service, "kept", kept, "healthy", healthy)
 	default:
 		k.Logger.Info("no longer keeping expired instances in rotation",

@@ -1,4 +1,4 @@
-// Package traffic counts the calls and tries that a client makes to each service. The client
-// collects reports from its [Counter] and sends them to any node, where the node/calls package
-// stores them.
+// Package traffic counts a client's calls to each service, including the individual attempts of
+// each call. The client reads these statistics from a [Counter] and reports them to a registry
+// node. On the node, the node/calls package stores the reports.
 package traffic

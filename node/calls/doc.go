@@ -1,10 +1,11 @@
 // Package calls tracks which applications call or watch each service, and which calls are failing.
 //
-// Each client counts its calls, including every individual attempt, and reports the counts to any
-// node. That node's [Monitor] keeps the reports in memory and also tracks the node's open watches.
-// To serve a query, a monitor merges the data from all nodes. None of this data is replicated.
+// Each client counts its calls and their individual attempts, and reports the counts to one of the
+// nodes. Each node has a [Monitor] that keeps these reports in memory and tracks the node's open
+// watches. The data is not replicated, so a monitor answers a query by merging the data from all
+// nodes.
 //
-// A monitor also stores the callers reported by mTLS listeners (listener_reports.go), and maintains
-// cumulative request counters (counters.go). Canary analysis and incident detection read these
-// counters through a [Reader].
+// Monitors also receive reports from mTLS listeners, which list the callers that have connected. In
+// addition, they maintain cumulative request counters. Canary analysis and incident detection read
+// these counters through a [Reader].
 package calls

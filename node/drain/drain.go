@@ -1,11 +1,11 @@
 // Package drain determines when clients have stopped using a deregistered instance.
 //
-// To take part in drains, a client opens a watch with acknowledgements enabled. When its node asks,
-// the client acknowledges the last index that it has applied. Each node tracks these watches in
-// [Watchers].
+// A client takes part by opening a watch with acknowledgements enabled. The node that serves the
+// watch can then ask the client for the index of the last change that it applied. Each node tracks
+// these watches in [Watchers].
 //
-// The node that received the deregistration polls all nodes until every client has acknowledged the
-// deregistration or the drain times out.
+// The node that received the deregistration coordinates the drain. It polls all nodes until every
+// client has applied the deregistration or the drain times out.
 //
 // This package is part of the Muster server. It is not a stable API.
 package drain

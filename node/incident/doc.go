@@ -1,9 +1,9 @@
-// Package incident detects periods during which calls to a service are failing, and records them in
-// the history.
+// Package incident detects incidents and records them in the service's history. An incident is a
+// period during which calls to a service are failing.
 //
-// Only the leader records incidents, but every node tracks the cluster's request counters with a
-// [calls.Reader]. If the leader changes during an incident, the new leader therefore already has
-// the statistics, even though the Raft log records only that the incident started.
+// Only the leader records incidents, and the Raft log does not hold the statistics of an ongoing
+// one. Every node therefore tracks the cluster's request counters with a [calls.Reader], so that a
+// new leader can take over in the middle of an incident.
 //
 //   - detector.go runs the detection loop and proposes records on the leader.
 //   - tracker.go decides when an incident begins and ends for a single service.

@@ -1,8 +1,9 @@
 // Package quota shares a node's resources among its clients so that no single client can starve the
 // others.
 //
-//   - [Memory] limits long-lived memory reservations and rejects clients that exceed their quota.
-//   - [ConcurrencyLimit] limits short-lived work and queues any work over the limit.
+//   - [Memory] limits the memory held by requests and watches. It rejects clients that exceed their
+//     quota.
+//   - [ConcurrencyLimit] limits how many short operations run at once, and queues the rest.
 //   - [Connections] closes connections when too many are open.
 //
 // Package node configures the limits and determines the cost of each request.

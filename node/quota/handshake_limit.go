@@ -20,7 +20,7 @@ const (
 	maxHandshakeDelay = 5 * time.Millisecond
 )
 
-var errHandshakeWait = fmt.Errorf("%w (limit handshakes): TLS handshake was queued for %s behind other handshakes",
+var errHandshakeWait = fmt.Errorf("%w (limit=handshakes): TLS handshake timed out after %s in the queue",
 	fault.ErrOverloaded, maxHandshakeWait)
 
 // BeforeHandshake waits until the node may compute a TLS handshake.

@@ -30,7 +30,7 @@ func fill(m *Memory, c Client) (bytes int, err error) {
 func TestClientThatReservesMostIsRefusedFirst(t *testing.T) {
 	m := newMemory()
 	bytes, err := fill(m, client(1))
-	if bytes != capacity/2 || !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit test") {
+	if bytes != capacity/2 || !errors.Is(err, api.ErrRateLimited) || !strings.Contains(err.Error(), "limit=test") {
 		t.Errorf("one client got %d bytes, then %v; want half, then a refusal that names the limit", bytes, err)
 	}
 	if bytes, _ := fill(m, client(2)); bytes != capacity/4 || m.Refusals() != 2 {

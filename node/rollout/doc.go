@@ -5,8 +5,9 @@
 // Package fsm starts each rollout and stores these decisions in a [registry.Rollout]. Nothing else
 // is written to the Raft log, so the comparison starts over after a leader change.
 //
-//   - controller.go runs one goroutine per active rollout, which takes a reading every 5 seconds.
-//   - readings.go builds a reading from instance health and the request counters in package calls.
+//   - controller.go runs one goroutine per active rollout.
+//   - readings.go samples instance health and request counters. One sample, called a reading, is
+//     taken every 5 seconds.
 //   - verdict.go turns readings into decisions.
 //   - comparison.go compares failure rates and latencies.
 //   - tries.go implements the underlying statistical tests.

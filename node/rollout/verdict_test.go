@@ -147,7 +147,7 @@ func TestVerdicts(t *testing.T) {
 		},
 
 		"slow": {
-			tries: slow, state: back, code: registry.VerdictSlowMedian, seconds: 60, says: "median latency 10ms",
+			tries: slow, state: back, code: registry.VerdictSlowMedian, seconds: 60, says: "latency was 10ms",
 		},
 		"slow during the warm-up": {
 			tries: both, phases: []phase{{0, 30, slow}}, state: promoted, code: passed, seconds: 120,
@@ -290,7 +290,7 @@ func TestVerdicts(t *testing.T) {
 		},
 		"keeps crashing": {
 			tries: both, events: []event{every(9, crashAndReturn("new"))},
-			state: back, code: registry.VerdictCrashes, seconds: 30, says: "canary 3, baseline 0",
+			state: back, code: registry.VerdictCrashes, seconds: 30, says: "(3 versus 0)",
 		},
 		"crashes once": {
 			tries: both, events: []event{at(9, crashAndReturn("new"))},

@@ -171,7 +171,7 @@ func TestTwoReleasesAreNotAddedUp(t *testing.T) {
 		00:11 release | p 3 promoted: the reason
 		00:12 change | p 3 started on 2 machines
 		00:16 change | p 1: p1 stopped
-		00:17 release | p 2 is no longer rejected: a retry was requested
+		00:17 release | p 2 is no longer rejected because an operator requested a retry
 		00:18 release | p 2 accepted without a comparison: the reason
 		2 releases and 1 rollback`,
 		func(s *script) {

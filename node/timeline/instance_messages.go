@@ -20,7 +20,7 @@ var verbs = map[action]string{
 	removed:            "left the registry",
 	enteredMaintenance: "entered maintenance",
 	leftMaintenance:    "left maintenance",
-	restored:           "came from a restored backup",
+	restored:           "reappeared when a backup was restored",
 	removedByRestore:   "left the registry when a backup was restored",
 }
 
@@ -127,7 +127,7 @@ func details(t *history.Transition) string {
 	case c.Code == history.CauseLeaseExpired:
 		return joined(c.Check, ": ", silence(c))
 	case c.Code == history.CauseLeaseRevived:
-		return "a heartbeat arrived"
+		return "heartbeats resumed"
 	case c.Code == history.CauseLeaseReaped && c.Check != "":
 		return fmt.Sprintf("%s: the check has been unhealthy for more than %s", c.Check, c.Period)
 	case c.Code == history.CauseLeaseReaped:
@@ -145,7 +145,7 @@ func silence(c *history.Cause) string {
 	case operation.SinceElection:
 		return text + " since the leader was elected"
 	case operation.SinceNodeLost:
-		return text + " since the node that was forwarding heartbeats became unreachable"
+		return text + " since the node relaying the heartbeats became unreachable"
 	default:
 		return text
 	}

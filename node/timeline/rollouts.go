@@ -24,7 +24,7 @@ func rolloutMessage(r *history.RolloutChange) string {
 	case history.StageStarted:
 		return subject + " began its rollout"
 	case history.StageRetried:
-		return subject + " is no longer rejected: a retry was requested"
+		return subject + " is no longer rejected because an operator requested a retry"
 	case history.StagePromoted:
 		return subject + " promoted: " + RolloutReason(r.Reason)
 	case history.StageSkipped:
@@ -36,7 +36,7 @@ func rolloutMessage(r *history.RolloutChange) string {
 
 // RolloutReason explains a verdict. It returns "" for a reason without a code.
 func RolloutReason(r registry.RolloutReason) string {
-	const slow = "canary %s latency %s, baseline %s"
+	const slow = "canary %s latency was %s, versus %s for the baseline"
 	canary, baseline := r.Canary, r.Baseline
 	switch r.Code {
 	case registry.VerdictPassed:
@@ -52,7 +52,7 @@ func RolloutReason(r registry.RolloutReason) string {
 	case registry.VerdictBaselineUnhealthy:
 		return fmt.Sprintf("the baseline had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictBaselineFailing:
-		return fmt.Sprintf("over a period of %s, most baseline calls failed, but most canary calls did not",
+		return fmt.Sprintf("during a %s period, most calls failed on the baseline but not on the canary",
 			registry.RolloutGracePeriod)
 	case registry.VerdictNoTraffic:
 		if canary.Calls+baseline.Calls == 0 {
@@ -83,7 +83,8 @@ func RolloutReason(r registry.RolloutReason) string {
 	case registry.VerdictSlowP90:
 		return fmt.Sprintf(slow, "p90", canary.P90, baseline.P90)
 	case registry.VerdictCrashes:
-		return fmt.Sprintf("crashes or failed health checks: canary %d, baseline %d", canary.Crashes, baseline.Crashes)
+		return fmt.Sprintf("the canary crashed or failed health checks more often than the baseline (%d versus %d)",
+			canary.Crashes, baseline.Crashes)
 	case registry.VerdictUnhealthy:
 		return fmt.Sprintf("the canary had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictAborted:

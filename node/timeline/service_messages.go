@@ -133,7 +133,7 @@ var fieldNames = map[history.Field]string{
 	history.FieldStickyHeader:    "sticky header",
 	history.FieldStickyCookie:    "sticky cookie",
 	history.FieldPinHeader:       "pin header",
-	history.FieldTryTimeout:      "try timeout",
+	history.FieldTryTimeout:      "per-try timeout",
 	history.FieldAutoRollout:     "rollout duration",
 	history.FieldRetries:         "number of retries",
 	history.FieldSplit:           "share of version",
@@ -144,7 +144,7 @@ func fieldLabel(c history.FieldChange) string {
 	case c.IsVersion():
 		return "version"
 	case c.Field == history.FieldSplit && c.Key == "":
-		return "share of unversioned instances"
+		return "traffic share of unversioned instances"
 	default:
 		return joined(cmp.Or(fieldNames[c.Field], string(c.Field)), " ", c.Key)
 	}

@@ -1,18 +1,16 @@
-// Package watch builds the events that bring a watching client from its current position up to the
-// latest state.
+// Package watch builds the events that keep a watching client up to date.
 //
-// The server tracks a position for each client instead of queuing events. When the connection is
-// ready for more events, a [Cursor] reads the changes since that position from the state's change
-// log.
+// Instead of queuing events, the server remembers each client's position in the change log. When
+// the connection is ready for more events, a [Cursor] reads the changes made since that position.
 //
 // This design has several benefits:
 //
-//   - A slow client uses server memory only for the events that it has not read yet.
+//   - Events do not pile up on the server when a client is slow.
 //   - A client that falls behind skips changes that have since been undone.
 //   - Any client can resume on any node.
 //   - Clients with identical queries share the encoded events.
 //
-// This package never blocks or reads the clock; package node is responsible for both.
+// This package never blocks or reads the clock. Package node handles all waiting and timeouts.
 //
 // This package is part of the Muster server. It is not a stable API.
 package watch

@@ -1,9 +1,10 @@
 // Package consul lists the instances in a Consul datacenter so that package registrar can copy them
 // into Muster. It uses Consul's HTTP API and never writes to Consul.
 //
-// When a token is not permitted to read something, Consul filters the results instead of rejecting
-// the request, so a revoked permission looks like an empty catalog (Consul issue 12328). Listing
-// therefore fails if Consul hides its own servers or reports that it filtered out instances.
+// Consul does not reject a request from a token with insufficient permissions. It filters the
+// results instead, so a revoked permission looks like an empty catalog (Consul issue 12328). To
+// avoid deregistering instances by mistake, this package returns an error if Consul reports that it
+// filtered out instances. It does the same if the built-in "consul" service appears to be empty.
 package consul
 
 import (
@@ -138,7 +139,7 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 		// copies, and they would be deregistered.
 		if i.owner() == d.Owner {
 			return nil, fmt.Errorf("the Consul address points to a Muster cluster, not Consul: "+
-				"it returned instances that this sync (%s) registered", d.Owner)
+				"the catalog contains instances registered by this sync (%s)", d.Owner)
 		}
 		if i.isApplication() && !i.mayFormLoop() {
 			entries = append(entries, i.entry(d.Owner))

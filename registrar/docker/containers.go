@@ -4,9 +4,9 @@
 // The package polls the engine's container list to learn which containers are running. Finding
 // their ports and health requires inspecting each one, which is more expensive.
 //
-// Engine events only make the next poll or inspection happen sooner. They are not reliable enough
-// to replace polling: engines can drop events, and Podman emits none when a container starts to
-// shut down.
+// The package also subscribes to the engine's events, but uses them only to trigger an early poll
+// or inspection. Events are not reliable enough to replace polling: engines can drop them, and
+// Podman emits none when a container starts to shut down.
 package docker
 
 import (

@@ -55,7 +55,7 @@ func (s *Set) Add(name string, text []byte) error {
 		err := decoder.Decode(&document)
 		switch {
 		case errors.Is(err, io.EOF) && empty: // The command that should have written the file may have failed.
-			return fmt.Errorf("%s is empty: expected an owner, plus instances, policies or both", name)
+			return fmt.Errorf("%s is empty: expected an owner field and at least one of instances or policies", name)
 		case errors.Is(err, io.EOF):
 			return errors.Join(p.errs...)
 		case err != nil:
@@ -82,7 +82,7 @@ func (p *parser) document(n *yaml.Node) {
 	name := fields["owner"]
 	isText := name.Kind == yaml.ScalarNode && name.Tag != "!!null"
 	if !isText || !registry.ValidName(name.Value) {
-		p.check(n, invalid("owner", "must be a name that identifies this file's instances, such as databases"))
+		p.check(n, invalid("owner", `must be a name, such as "databases", that identifies this file's instances`))
 		return
 	}
 	owner := ownerPrefix + name.Value

@@ -1,9 +1,13 @@
-// Package process supervises the application started by 'muster run'. [Run] starts the application
-// as a child process, forwards signals to it, and keeps it registered while it can serve traffic.
-// [RunUnregistered] only runs the child, and [KeepRegistered] only maintains the registration. When
-// running as PID 1, the package also reaps orphaned processes.
+// Package process supervises the application started by 'muster run'.
 //
-// This package is part of the command-line tool and is not a stable API.
+//   - [Run] starts the application as a child process and forwards signals to it. The application
+//     stays registered for as long as it can serve traffic.
+//   - [RunUnregistered] runs the application without registering it.
+//   - [KeepRegistered] maintains a registration without starting a process.
+//
+// When running as PID 1, the package also reaps orphaned processes.
+//
+// This package is part of the muster CLI. It is not a stable API.
 package process
 
 import (

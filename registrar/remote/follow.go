@@ -1,9 +1,8 @@
-// Package remote provides the code shared by syncs that read another registry over HTTP. It contains
-// an HTTP client and a loop that decides when to fetch the list of instances.
+// Package remote provides the common code for syncing instances from another registry over HTTP. It
+// contains an HTTP client and a loop that decides when to fetch the list of instances.
 //
-// Changes are always based on a complete list; a watch only makes the next fetch happen sooner. A
-// watch that drops events, hangs or is rejected can therefore delay a change, but cannot cause an
-// incorrect one.
+// The loop always fetches the complete list. It watches the other registry only to trigger an early
+// fetch. A broken watch can therefore delay an update, but cannot cause an incorrect one.
 package remote
 
 import (

@@ -1,5 +1,5 @@
-// Package consulhost implements the rules for hosts, which is Muster's term for the nodes in
-// Consul's catalog. They exist only in the Consul-compatible API; see design decision 26.
+// Package consulhost models the nodes in Consul's catalog. Muster calls them hosts, to distinguish
+// them from its own nodes. Hosts exist only in the Consul-compatible API; see design decision 26.
 //
 // A host with its own address, metadata or checks is stored as an instance of the reserved service
 // [registry.HostService].

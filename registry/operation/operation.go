@@ -1,6 +1,7 @@
-// Package operation defines the changes to a single instance that are recorded in the replicated
-// log. Operations are deterministic: the result depends only on the instance and on the index and
-// time of the log entry, so all nodes that apply the same log reach the same state.
+// Package operation defines the operations that are stored in the replicated log. Each operation
+// changes a single instance. Operations are deterministic: the result depends only on the instance
+// and on the index and time of the log entry, so all nodes that apply the same log reach the same
+// state.
 package operation
 
 import (

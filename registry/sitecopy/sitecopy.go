@@ -1,11 +1,13 @@
-// Package sitecopy defines how copies are represented. A copy is an instance that 'muster sync
-// cluster' has imported from another site. Both that command and the nodes use this package.
+// Package sitecopy identifies instances that were imported from another site by 'muster sync
+// cluster'. Such an instance is called a copy. The package is shared by the sync command and the
+// server.
 //
-// Nodes treat a copy like any other instance, except that they label it as a copy and record
-// failovers between sites in the history.
+// The server treats a copy like any other instance, with two exceptions. It labels the instance as
+// a copy, and it records an event in the history when a service fails over to another site.
 //
-// The ID of a copy includes the name of the site it came from, because the history does not store
-// metadata. The replicated state depends on this ID format, so the format must not change.
+// The name of the source site is part of a copy's instance ID. It cannot be kept in metadata,
+// because history records do not include metadata. The replicated state depends on this ID format,
+// so the format must not change.
 //
 // This package is not a stable API.
 package sitecopy

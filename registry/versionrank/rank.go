@@ -1,6 +1,7 @@
-// Package versionrank ranks the versions of a service for clients that cannot apply a traffic
-// split: DNS clients, Consul API clients and callers at other sites. These clients are served only
-// the healthy instances with the best rank.
+// Package versionrank decides which versions of a service to return to clients that cannot split
+// traffic by percentage. These are DNS clients, Consul API clients and callers at other sites.
+//
+// Each version has a [Rank]. These clients receive only the best-ranked of the healthy instances.
 //
 // This package is not a stable API.
 package versionrank

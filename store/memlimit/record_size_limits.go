@@ -1,10 +1,11 @@
 // Package memlimit bounds the memory that a node uses for historical data, such as the history of
 // deregistered instances. It also divides the node's overall memory limit into budgets; see [Node].
 //
-// All nodes must evict the same records from the replicated state, so the size limits never depend
-// on a node's configuration or hardware. They depend only on the number of registered instances, as
-// do the estimates in docs/explanation/scaling.md. Record sizes are deterministic too: each is
-// estimated as a constant plus the length of the record's strings.
+// All nodes must evict the same records from the replicated state. The limits on historical data
+// therefore depend only on the number of registered instances, never on a node's configuration or
+// hardware. For the same reason, the size of a record is estimated rather than measured: it is a
+// constant plus the length of the record's strings. See docs/explanation/scaling.md for the
+// expected memory usage.
 //
 // Changing a limit or a size estimate changes the state hash; see fsm.CommandVersion.
 package memlimit

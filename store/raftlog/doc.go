@@ -6,9 +6,9 @@
 //
 //   - Log entries, snapshots and the record of the current term and vote are all checksummed and
 //     tied to the node that wrote them.
-//   - A node refuses to start if it may have lost a vote that it cast or a write that it
-//     acknowledged. The error explains how to recover: the node can always rejoin with an empty
-//     disk.
+//   - A node refuses to start if a vote or an acknowledged write may be missing from its disk. The
+//     error message explains how to recover. Rejoining the cluster with an empty disk is always
+//     possible.
 //   - After the first failed write, all further reads and writes fail and the process must exit,
 //     because the contents of the disk are unknown after a failed sync.
 //

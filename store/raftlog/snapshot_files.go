@@ -106,8 +106,8 @@ func (s *snapshotStore) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, erro
 	meta, content, err := s.files.Open(id)
 	if _, ofFileSystem := errors.AsType[*fs.PathError](err); err != nil && !ofFileSystem {
 		s.corrupted.Store(true)
-		return nil, nil, fmt.Errorf("snapshot is corrupted and will be replaced by a new one (check the disk that "+
-			"holds %s): %w", s.path, err)
+		return nil, nil, fmt.Errorf("snapshot is corrupted and will be replaced "+
+			"(check the disk containing %s): %w", s.path, err)
 	}
 	return meta, content, err
 }

@@ -90,11 +90,11 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 		return false, err
 	case applied > max(log.Last, snapshot.Index):
 		return false, refuse(errLogLost,
-			"checkpoint includes entry %d, but the log contains %s and the newest snapshot ends at %d",
+			"checkpoint at index %d is ahead of both the log (%s) and the newest snapshot (index %d)",
 			applied, log, snapshot.Index)
 	case log.First > snapshot.Index+1:
-		return false, refuse(errSnapshotMissing, "log contains %s, but the newest intact snapshot ends at %d",
-			log, snapshot.Index)
+		return false, refuse(errSnapshotMissing,
+			"there is a gap between the log (%s) and the newest intact snapshot (index %d)", log, snapshot.Index)
 	}
 
 	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has

@@ -67,7 +67,7 @@ func TestRecover(t *testing.T) {
 		},
 
 		"checkpoint after the log": {
-			applied: 10, log: commands(1, 1, 9), wantErr: errLogLost, wantText: "includes entry 10",
+			applied: 10, log: commands(1, 1, 9), wantErr: errLogLost, wantText: "index 10",
 		},
 		"checkpoint after log and snapshot": {
 			applied: 10, log: commands(1, 5, 9), snapshots: []snapshot{{8, 1}}, wantErr: errLogLost,
@@ -80,7 +80,7 @@ func TestRecover(t *testing.T) {
 		},
 		"gap between snapshot and log": {
 			applied: 9, log: commands(1, 8, 9), snapshots: []snapshot{{6, 1}}, wantErr: errSnapshotMissing,
-			wantText: "ends at 6",
+			wantText: "index 6",
 		},
 		"log without its first entry": {
 			applied: 9, log: commands(1, 2, 9), wantErr: errSnapshotMissing, wantText: "entries 2 to 9",

@@ -108,8 +108,8 @@ func (s *stableStore) Set(key, value []byte) error {
 		return s.update(func(r *stableRecord) { r.Values[string(key)] = value })
 	}
 	if s.voteTerm == nil { // A new version of hashicorp/raft may change the order.
-		return s.fatal.set(errors.New("unexpected write order: hashicorp/raft stored a vote's candidate " +
-			"before its term"))
+		return s.fatal.set(errors.New("unexpected write order: hashicorp/raft wrote LastVoteCand " +
+			"before LastVoteTerm"))
 	}
 	return s.update(func(r *stableRecord) {
 		r.Values[voteTermKey] = s.voteTerm

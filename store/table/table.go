@@ -1,6 +1,6 @@
-// Package table defines how a table in the replicated state exposes its contents: as a hash and as
-// records sorted by key. That is all snapshots and checkpoints need, so each table is free to
-// choose its own in-memory representation.
+// Package table defines the interface to a table in the replicated state. A table provides a hash
+// of its contents and lists its records in key order. Snapshots and checkpoints require nothing
+// else, so each table can choose its own in-memory representation.
 //
 // This package is part of the Muster server. It is not a stable API.
 package table

@@ -1,4 +1,5 @@
-// Package consistency verifies what the clients of a cluster observed while a test injected faults.
+// Package consistency checks that a cluster gave its clients consistent results during a fault
+// injection test.
 //
 //   - [History] records calls and checks that they are linearizable, meaning that a single ordering
 //     of all calls explains every result and respects real time.

@@ -4,14 +4,14 @@
 // The code blocks on a page run in order in a single shell:
 //
 //   - Every command in an sh block must succeed.
-//   - In a console block, a line that begins with "$ " is a command. It is retried until it
-//     succeeds and prints the lines below it, in which "..." matches any output. A trailing
-//     backslash continues a command on the next line.
+//   - In a console block, a line that begins with "$ " is a command. The lines below it are the
+//     expected output, where "..." matches anything. The command is retried until it succeeds
+//     with that output. A trailing backslash continues a command on the next line.
 //   - A block preceded by <!-- test: terminal --> runs in the background, as if in another
 //     terminal. It must keep running until the end of the page.
 //   - A block preceded by <!-- test: skip, because ... --> is skipped.
 //   - The commands in the production guide run on the machines set up by test/production. They are
 //     retried only if marked with <!-- test: retry -->. A block preceded by <!-- test: later --> is
-//     deferred until the guide's sample shop is receiving traffic.
+//     deferred until the guide's sample application is receiving traffic.
 //   - In the two-site guide, <!-- test: east --> or <!-- test: west --> selects one of two shells.
 package docs

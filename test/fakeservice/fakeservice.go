@@ -1,6 +1,6 @@
 // Package fakeservice runs service instances for tests. Each instance is a separate process, so a
-// test can kill it, start it in a network namespace, or start it with 'muster run'. TestMain must
-// pass [Run] to [subprocess.RunRole] under the name [Role].
+// test can kill it, start it in a network namespace, or start it with 'muster run'. To use the
+// package, call [subprocess.RunRole] from TestMain and register [Run] as the function for [Role].
 //
 // An instance responds to every path with its version, and also answers gRPC health checks. Its
 // [Behavior] can make it slow or make it fail.

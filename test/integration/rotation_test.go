@@ -101,7 +101,7 @@ func (r *rotation) rotateCertificates() {
 	p, dir := r.Nodes[1], r.nodeDirs[1]
 	good := r.read(dir, auth.CertificateFile)
 	r.write(good[:len(good)/2], auth.CertificateFile, dir)
-	r.waitForLog(p.Log, "failed to reload file.*tls.crt: file must contain complete certificates", 1)
+	r.waitForLog(p.Log, "failed to reload file.*tls.crt: .*certificates", 1)
 	r.requireServed(p, good)
 	r.write(good, auth.CertificateFile, dir)
 }

@@ -5,7 +5,9 @@
 // disk are not modified. Each replaced string must occur exactly once in its file. If you change
 // such a string, update the mutant.
 //
-// By default, the package checks that all mutants match the source and compile, and runs the tests
-// for two of them. `make mutants` runs the tests for all of them. `scripts/long.sh slow-followers`
-// checks the converse: that no test fails after a harmless change.
+// By default, the package checks that every mutant still applies and compiles, but tests only two
+// mutants. `make mutants` tests all of them.
+//
+// `scripts/long.sh slow-followers` uses the same mechanism to find flaky tests. It makes Raft
+// followers apply entries late, which should not cause any test to fail.
 package mutants

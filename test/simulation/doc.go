@@ -8,8 +8,8 @@
 // unsynced data when a process is killed. The rest of each node is real: membership, Raft, the
 // state machine, writes, leases and watches.
 //
-// Each cluster uses its own mix of settings and faults. Faults are timed to hit critical moments
-// such as elections, but no test dictates the order of messages.
+// Each cluster uses its own mix of settings and faults. Faults are injected at critical moments,
+// such as during elections. The tests do not control the exact order of messages.
 //
 // The simulation does not cover HTTP, clock skew or paused processes. See test/chaos, test/faults
 // and test/integration for those.

@@ -1,8 +1,8 @@
 // Package workload provides the clients that exercise a cluster while a test injects faults.
 //
 //   - [Writers] each write to their own instances and check that no acknowledged write is lost.
-//   - The clients in a [Round] write and read a small shared set of instances and check that their
-//     calls are linearizable.
+//   - A [Round] runs several clients that read and write the same few instances. It checks that
+//     their calls are linearizable.
 //   - [Watchers] check that watches miss no events.
 //
 // [Round] and [Watchers] can also run in virtual time, because the test controls how they connect

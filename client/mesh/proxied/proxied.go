@@ -1,5 +1,5 @@
-// Package proxied carries per-call metadata between the proxy and package mesh, alongside the
-// request and the response. It is separate from package mesh because applications do not need it.
+// Package proxied lets Muster's proxy and package mesh exchange metadata about a call. The metadata
+// accompanies the request and the response. Applications do not need this package.
 package proxied
 
 import (

@@ -1,8 +1,16 @@
-// Package workaround works around bugs in hashicorp/raft v1.8.0 without modifying the library.
+// Package workaround compensates for bugs in hashicorp/raft v1.8.0 without modifying the library.
 //
-// Each bug has a small, self-contained workaround and a test that fails without it. The numbers
-// below refer to related hashicorp/raft issues and pull requests, where we found any. Before
-// upgrading the library, check which workarounds are still required.
+// Each bug has a small, self-contained workaround and a test that fails without it. The bugs are
+// listed in doc.go. Before upgrading the library, check which workarounds are still required.
+//
+// Most workarounds are implemented in [Transport], which sees every Raft message between this node
+// and its peers.
+//
+// This package is part of the Muster server. It is not a stable API.
+package workaround
+
+// The table lists the bugs. The numbers refer to related hashicorp/raft issues and pull requests,
+// where we found any.
 //
 //	file                    issue   symptom without the workaround
 //	raft_heartbeats.go      695     a late vote results in two leaders in the same term
@@ -23,9 +31,3 @@
 //	election_timeouts.go    634     a brief pause on the leader triggers an election
 //	commit_notices.go               a commit notification occupies the connection that a heartbeat needs
 //	resign.go                       a leader whose heartbeats succeed cannot step down without a successor
-//
-// Most workarounds are implemented in [Transport], which sees every Raft message between this node
-// and its peers.
-//
-// This package is part of the Muster server. It is not a stable API.
-package workaround

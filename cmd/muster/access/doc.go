@@ -1,5 +1,5 @@
-// Package access implements the commands that control access to services and to the cluster:
-// allow, access, enforce and token.
+// Package access implements the "allow", "access", "enforce" and "token" commands, which control
+// access to services and to the cluster.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the muster CLI. It is not a stable API.
 package access

@@ -29,9 +29,9 @@ func Enforce(p *cli.Program) *cobra.Command {
 only the callers added with 'muster allow', and callers skip instances that have no identity. This command requires
 operator permission. It waits up to 5 seconds for instances and callers to acknowledge the change.
 
-Unless you pass --force, the command does not turn enforcement on in any of these cases:
+Turning enforcement on requires --force in these cases:
   - A healthy instance has no identity, or has not reported its callers.
-  - The rules would refuse a caller that connected in the last 24 hours and is not already being refused.
+  - The rules would start refusing a caller that connected in the last 24 hours.
 
 Run 'muster access' to check these conditions in advance.`,
 		Example:           `  muster enforce payments on`,
@@ -100,8 +100,8 @@ func checkEnforceable(
 			fault.ErrConflict, strings.Join(problems, "; "), service, advice)
 	}
 	if period := time.Duration(access.Period); period > 0 && period < api.CallerRetention {
-		p.Hintf("warning: the known callers of %s cover only the last %s; the rules may refuse "+
-			"callers that connect rarely or have only just started", service, access.Period)
+		p.Hintf("warning: callers of %s have been tracked for only %s; "+
+			"the rules may refuse infrequent or new callers that have not been seen yet", service, access.Period)
 	}
 	return nil
 }
@@ -122,7 +122,7 @@ func instanceProblems(a *api.ServiceAccess) []string {
 	problems := callerListGaps(a)
 	if len(a.Expired) > 0 {
 		const problem = "these instances lost contact with the registry " +
-			"and, if still running, are using their old rules: "
+			"and may still be running with their old rules: "
 		problems = append(problems, problem+firstFew(a.Expired))
 	}
 	if n := slices.IndexFunc(a.NotReported, isFromOtherSite); n >= 0 {
@@ -139,13 +139,13 @@ func callerListGaps(a *api.ServiceAccess) (problems []string) {
 		problems = append(problems, problem+firstFew(a.WithoutIdentity))
 	}
 	if len(a.Exposed) > 0 {
-		const problem = "the applications behind these instances listen on a non-loopback address, " +
-			"so they accept any caller (and cannot be restarted while the rules are enforced): "
+		const problem = "these instances accept any caller because their application listens on " +
+			"a non-loopback address (they also cannot be restarted while the rules are enforced): "
 		problems = append(problems, problem+firstFew(a.Exposed))
 	}
 	if notReported := slices.DeleteFunc(slices.Clone(a.NotReported), isFromOtherSite); len(notReported) > 0 {
 		const problem = "these instances have not reported their callers " +
-			"(they are either new, or terminate TLS themselves and ignore the rules): "
+			"(they may have just started, or they may handle TLS themselves and ignore the rules): "
 		problems = append(problems, problem+firstFew(notReported))
 	}
 	return problems

@@ -2,7 +2,7 @@
 // settings from the environment and the configuration file, argument validation, requests to the
 // cluster, output formatting and exit statuses.
 //
-// It does not import any command package or link the server.
+// It does not depend on the server or on the packages that implement the commands.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the muster CLI. It is not a stable API.
 package cli

@@ -92,7 +92,8 @@ func ShowDrain(result *api.DrainResult) string {
 	text := strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
 	isNode := func(name string) bool { return strings.HasPrefix(name, drain.NodePrefix) }
 	if slices.ContainsFunc(result.Unconfirmed, isNode) {
-		text += "a node listed above is unreachable or has just started, so its watchers could not be counted\n"
+		text += "the count omits the watchers on each node listed above, " +
+			"because that node is unreachable or has just started\n"
 	}
 	return text
 }

@@ -28,8 +28,8 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	_ = yaml.Unmarshal(text, &settings)
 	address := cmp.Or(settings.Advertised, settings.Bound, apiclient.DefaultAddr)
 
-	const credentials = "either --tls-dir (an operator's TLS directory) or --ca-file and --token-file"
-	const status = "check that it is running with 'systemctl status muster'"
+	const credentials = "credentials (an operator's --tls-dir, or both --ca-file and --token-file)"
+	const status = "run 'systemctl status muster' to check that the node is running"
 	switch {
 	case settings.TLSDir != "":
 		return fmt.Sprintf("a secure node is configured on this machine; use --addr %s with %s; %s",
@@ -41,8 +41,8 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	for _, l := range listening {
 		coversDefault := l.String() == apiclient.DefaultAddr || l.Addr().IsUnspecified()
 		if l.Port() == defaultPort && !coversDefault {
-			return fmt.Sprintf("a node appears to be running on this machine; use --addr %s and, if it is secure, %s",
-				l, credentials)
+			return fmt.Sprintf("a node appears to be running on this machine; use --addr %s; "+
+				"a secure node also requires %s", l, credentials)
 		}
 	}
 	if text != nil {

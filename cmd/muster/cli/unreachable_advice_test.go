@@ -15,9 +15,9 @@ import (
 func TestUnreachableAdvice(t *testing.T) {
 	for _, test := range []struct{ settings, listening, want string }{
 		{"", "192.0.2.1:80", "'muster dev'"},
-		{"", "192.0.2.1:7300", "--addr 192.0.2.1:7300 and, if it is secure, either --tls-dir"},
+		{"", "192.0.2.1:7300", "--addr 192.0.2.1:7300; a secure node also requires credentials"},
 		{"data-dir: /d", "192.0.2.1:80", "if this machine hosts a node"},
-		{"http-addr: n1:7300\ntls-dir: /tls", "192.0.2.1:80", "use --addr n1:7300 with either --tls-dir"},
+		{"http-addr: n1:7300\ntls-dir: /tls", "192.0.2.1:80", "use --addr n1:7300 with credentials"},
 		{"http-addr: 0.0.0.0:8500\nadvertise-http: n1:8500", "192.0.2.1:80", "--addr n1:8500;"},
 	} {
 		file := filepath.Join(t.TempDir(), "muster.yaml")

@@ -85,13 +85,13 @@ func clusterInit(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init",
 		Short: "Bootstrap a new cluster from the nodes that are waiting to form one",
-		Long: `Bootstrap a new, empty cluster now, regardless of --bootstrap-expect. The cluster is formed from the
-nodes that are waiting and have discovered each other. You can send the command to any of them. Read replicas join
-afterwards.
+		Long: `Bootstrap a new, empty cluster now, regardless of --bootstrap-expect. You can send the command to any
+node that is waiting to form a cluster. The new cluster consists of the waiting nodes that have discovered each other.
+Read replicas join afterwards.
 
-The command fails if any of the nodes has seen an existing cluster, because that cluster may still hold data. In that
-case, start the nodes of the existing cluster instead, or use 'muster recover' if most of them are lost. Use --force
-only if all data of the existing cluster is lost.`,
+To protect your data, the command fails if any of these nodes knows of an existing cluster. In that case, start the
+existing cluster's nodes instead. If a majority of them is permanently lost, use 'muster recover'. Use --force only if
+all of the existing cluster's data is lost.`,
 		Example: `  muster cluster init --addr http://10.0.0.1:7300`,
 		Args:    cli.ExactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -1,5 +1,5 @@
-// Package clusteradmin implements the cluster and snapshot commands, which manage a running
+// Package clusteradmin implements 'muster cluster' and 'muster snapshot', which manage a running
 // cluster and its backups.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the muster CLI. It is not a stable API.
 package clusteradmin

@@ -17,9 +17,11 @@ func clusterEvents(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "events",
 		Short: "Show cluster events, such as leader elections and node failures",
-		Long: `List cluster events, newest first: leader elections, node starts and shutdowns (with versions), and nodes
-that became unreachable, joined or were removed. The events come from the node with the longest uptime and go back to
-when that node started. Times are shown in the local time zone.`,
+		Long: `List cluster events, newest first. An event is recorded when a leader is elected and when a node starts,
+stops, becomes unreachable, joins or is removed. Start and stop events include the node's version.
+
+The list comes from the node with the longest uptime, so it covers only the time since that node started. Times are
+shown in the local time zone.`,
 		Example: `  muster cluster events --since 12h
   muster cluster events --since 22:00 --until 06:00
   muster cluster events --since 2026-09-21T02:50:00Z`,

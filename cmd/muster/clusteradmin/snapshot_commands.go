@@ -81,7 +81,7 @@ func downloadSnapshot(ctx context.Context, p *cli.Program, c *apiclient.Client, 
 			return nil
 		})
 		if !stale {
-			const hint = "if a node has data, --stale saves it without a leader"
+			const hint = "use --stale to save a node's local state, which does not require a leader"
 			err = cli.HintIf(err, fault.ErrNoLeader, hint)
 			err = cli.HintIf(err, fault.ErrTimeout, hint)
 		}
@@ -201,7 +201,7 @@ whether to restore them. Be aware that the snapshot may contain tokens that have
 		},
 	}
 	cmd.Flags().Var(&tokens, "tokens",
-		"whether to restore the snapshot's tokens or keep the cluster without any; applies only if it has no tokens")
+		"whether to restore the tokens in the snapshot; applies only if the cluster has no tokens of its own")
 	return cmd
 }
 
@@ -237,7 +237,8 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	timeout := p.Connection.Timeout
 	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, timeout, snapshot, summary.Bytes)
 	if tokens == "" && summary.Tokens > 0 {
-		err = cli.HintIf(err, fault.ErrConflict, "if the cluster has no tokens, see --tokens")
+		err = cli.HintIf(err, fault.ErrConflict,
+			"if the cluster has no tokens, use --tokens to choose whether to restore the snapshot's tokens")
 	}
 	if err != nil {
 		return err

@@ -1,6 +1,8 @@
-// Package demo implements 'muster demo': server processes that can be killed ([Cluster]), sample
-// services that call each other through the SDK ([Samples]), and the interactive terminal that
-// controls both ([RunLive]).
+// Package demo implements 'muster demo'. It has three parts:
 //
-// This package is part of the command line. It is not a stable API.
+//   - [Cluster] runs server processes, which the user can kill to simulate failures.
+//   - [Samples] runs sample services that call each other through the SDK.
+//   - [RunLive] runs the interactive terminal UI that controls both.
+//
+// This package is part of the muster CLI. It is not a stable API.
 package demo

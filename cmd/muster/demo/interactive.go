@@ -236,7 +236,7 @@ func (d *liveDemo) printTrace() {
 func (d *liveDemo) killLeader(ctx context.Context) {
 	killed := d.cluster.KillLeader(ctx)
 	if killed == nil {
-		d.eventf("Wait until all nodes are ready, because a quorum requires two of the three.")
+		d.eventf("Wait until all nodes are ready before killing another; a quorum requires two of the three nodes.")
 		return
 	}
 	d.leader = nil

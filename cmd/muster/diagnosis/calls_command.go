@@ -33,9 +33,9 @@ func Calls(p *cli.Program) *cobra.Command {
 		Long: `Show the traffic between all services, highest failure rate first, followed by the failing instances. If
 a service is given, show its callers, its upstream services and its versions.
 
-A call consists of one or more tries. FAILED is the percentage of calls that failed after all retries. RETRIES is the
-percentage of tries that were retries. A try counts as failed if it returns status 5xx or 429, if the connection is
-refused or broken, or if it times out.
+Each attempt to complete a call is known as a try. A try fails if it times out, if the connection is refused or broken,
+or if the response has status 5xx or 429. The FAILED column shows the percentage of calls that still failed after all
+retries. The RETRIES column shows retries as a percentage of all tries.
 
 The statistics come from applications that make their calls through the Go SDK or 'muster proxy'. These applications
 report every 5 seconds, or less often in a large registry.`,

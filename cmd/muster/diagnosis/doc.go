@@ -1,4 +1,5 @@
-// Package diagnosis implements the troubleshooting commands: calls, why and doctor.
+// Package diagnosis implements the troubleshooting commands 'muster calls', 'muster why' and
+// 'muster doctor'.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the muster CLI. It is not a stable API.
 package diagnosis

@@ -25,10 +25,11 @@ incident if it lasts at least 30 seconds. Timestamps are in local time and show 
 With -o json or -o yaml, the command lists the individual state transitions that make up these events. Scripts should
 use the typed fields of a transition, because the wording of its message may change.
 
-With --follow, the command runs until it is interrupted. It first prints the ongoing incidents and failovers, or the
-past events if --since is set. It then prints one line or JSON object for each new incident, failover, crash and
-rollback, and another when an incident or failover ends. For a crash loop, it prints only crashes number 1, 2, 10, 100
-and so on.
+With --follow, the command runs until it is interrupted. It starts by printing the ongoing incidents and failovers. If
+--since is set, it starts with the past events instead. After that, it prints one line or JSON object whenever:
+  - an incident or a failover begins or ends
+  - a release is rolled back
+  - an instance crashes (in a crash loop, only the 1st, 2nd, 10th, 100th crash and so on)
 
 --follow also reports when the cluster has been unreachable or without a leader for longer than --timeout. Once the
 cluster recovers, the command reports that too and resumes where it left off.

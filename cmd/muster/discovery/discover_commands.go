@@ -135,7 +135,7 @@ func showRollout(r *api.RolloutSummary) string {
 	case time.Since(r.Since.Time()) >= recent:
 		return ""
 	case r.State == registry.RolloutSkipped:
-		return r.Version + " accepted (skipped)"
+		return r.Version + " accepted (rollout skipped)"
 	default:
 		return r.Version + " " + r.State.Label()
 	}

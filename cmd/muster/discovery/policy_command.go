@@ -36,7 +36,7 @@ for these callers to acknowledge it.
 All fields are optional:
 
   split: {"2.4": 5}            # percentage of traffic per version; see 'muster split'
-  auto_rollout: 4m             # instead of a split; see 'muster rollout enable'
+  auto_rollout: 4m             # duration of automatic rollouts, an alternative to split; see 'muster rollout enable'
   sticky: {header: X-User}     # or {cookie: session}; calls with the same value go to the same version
   pin_header: Muster-Version   # request header that pins a call to a version
   timeout: 5s                  # time limit for receiving response headers, across all tries
@@ -48,7 +48,7 @@ All fields are optional:
 Only an operator can change or delete the access rules. If the file omits the access field, the existing rules are
 kept. --delete does not remove rules that are being enforced; run 'muster enforce SERVICE off' first.
 
-Neither --delete nor a file that omits auto_rollout changes that setting. To disable automatic rollouts, set it to 0.`,
+To disable automatic rollouts, set auto_rollout to 0. Omitting the field or using --delete leaves them enabled.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),

@@ -246,7 +246,7 @@ func TestRolloutProblems(t *testing.T) {
 		"only a rejected version":  {healthy: []string{"bad"}, want: "no other version is healthy: bad"},
 		"old version in a rollout": {healthy: []string{"1", "2", "canary"}, running: advancing},
 		"short pause":              {healthy: []string{"bad", "canary"}, running: paused(time.Minute)},
-		"long pause":               {running: paused(time.Hour), want: "undecided after 1h"},
+		"long pause":               {running: paused(time.Hour), want: "rolled back after 1h"},
 	} {
 		p := &registry.Policy{AutoRollout: new(registry.Duration(4 * time.Minute)), Rollouts: registry.Rollouts{
 			{Version: "1", State: registry.RolloutSkipped},
@@ -330,7 +330,7 @@ func TestServicesCAs(t *testing.T) {
 	for want, third := range map[string]*auth.ServicesStatus{
 		"the earliest expiry":           ca(99, "a", "a", "b"),
 		"the services CA on n3 expires": ca(9, "a", "a", "b"),
-		"rotation is in progress":       ca(99, "b", "a", "b"),
+		"rotating the CA":               ca(99, "b", "a", "b"),
 		"mTLS may fail":                 ca(99, "b", "b"),
 		"n3 has no services CA":         nil,
 	} {

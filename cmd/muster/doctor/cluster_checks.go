@@ -106,7 +106,7 @@ func (s *survey) checkQuorum() (f findings) {
 		f.add(Warning, "", count+": writes still succeed, but may fail at any time",
 			"Fix the failures in this report, and do not stop any nodes.")
 	case s.cluster.FailureTolerance == 0:
-		f.add(Warning, "", count+": writes will fail if one more is lost",
+		f.add(Warning, "", count+": writes will fail if one more voter is lost",
 			"Do not stop any nodes until all voters are available.")
 	default:
 		return f.orOK("%s is the leader; %s, failure tolerance %d",
@@ -140,7 +140,7 @@ func (s *survey) checkReplication() (f findings) {
 		}
 	}
 	healthy := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.Health != api.NodeHealthy })
-	return f.orOK("the Raft log is at index %d and is being applied on %s", s.cluster.CommitIndex, names(healthy))
+	return f.orOK("the Raft log is at index %d; nodes that are keeping up: %s", s.cluster.CommitIndex, names(healthy))
 }
 
 func (s *survey) checkVersions() (f findings) {

@@ -3,5 +3,5 @@
 // and against each other. The checks are listed in checks.go and implemented in the *_checks.go
 // files.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the muster CLI. It is not a stable API.
 package doctor

@@ -33,7 +33,7 @@ func (s *survey) checkLastDay() (f findings) {
 		f.add(Note, "", localTime(e.Time)+" "+escape.Line(e.Message), "")
 	}
 	if hasMore {
-		f.add(Note, "", "earlier events omitted; in total: "+s.lastDay.Summary, "")
+		f.add(Note, "", "earlier events omitted; totals for the last 24 hours: "+s.lastDay.Summary, "")
 	}
 
 	if begin := s.lastDay.CompleteSince; begin != nil {

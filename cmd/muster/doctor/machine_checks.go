@@ -43,8 +43,8 @@ func (s *survey) checkClocks() (f findings) {
 			fmt.Sprintf("the clock on %s is %s %s the clock on %s",
 				n.ID, difference.Abs().Round(100*time.Millisecond), direction, median.ID),
 			"Synchronize the clocks with NTP. "+
-				"Clock skew can make the certificates that this node issues or verifies appear expired or not yet "+
-				"valid. It also skews timestamps in the history and in logs. Leases and writes are not affected.")
+				"Clock skew can cause valid certificates to be rejected as expired or not yet valid. "+
+				"It also distorts timestamps in the history and in logs. Leases and writes are not affected.")
 	}
 
 	spread := nodes[len(nodes)-1].clockOffset - nodes[0].clockOffset

@@ -62,7 +62,7 @@ func (s *survey) checkCertificates() (f findings) {
 		if n.TLS.ReloadError != "" {
 			f.add(Failed, n.ID, n.ID+" failed to reload a TLS file: "+n.TLS.ReloadError,
 				"Copy the entire TLS directory to the node again. "+
-					"The node is still using the previous files, but it would fail to restart.")
+					"The node is still using the previous files, but it cannot be restarted until this is fixed.")
 		}
 	}
 	if len(cas) == 0 {
@@ -119,7 +119,7 @@ func (s *survey) compareServicesCAs() (f findings) {
 	case untrusted:
 		f.add(Failed, "", text, advice+" Until then, calls and health checks that use mTLS may fail.")
 	case differ:
-		f.add(Warning, "", text, advice+" If a CA rotation is in progress, do this before continuing it.")
+		f.add(Warning, "", text, advice+" If you are rotating the CA, copy the files before the next step.")
 	case !anyCA && slices.ContainsFunc(s.tokens, func(t api.Token) bool { return len(t.Permissions.Identity) > 0 }):
 		f.add(Warning, "", "some tokens have the identity permission, but no node has a services CA",
 			advice+" Run 'muster tls init' to create these files.")
@@ -165,5 +165,5 @@ func (s *survey) checkTokens() (f findings) {
 				"Create a new token with 'muster token create "+t.Name+"' and deploy it to the client.")
 		}
 	}
-	return f.orOK("no client will be left without a valid token in the next 7 days")
+	return f.orOK("no tokens need to be replaced in the next 7 days")
 }

@@ -47,8 +47,9 @@ func (s *survey) checkInstances() (f findings) {
 	}
 	if len(down) > 0 {
 		f.add(Warning, "", "no healthy instances of "+listOf(down),
-			fmt.Sprintf("Run 'muster why %s' to find the cause. If the only problem is expired leases, "+
-				"proxies and SDK clients that already know the instances keep using them.", down[0]))
+			fmt.Sprintf("Run 'muster why %s' to find the cause. If the instances are unhealthy only because "+
+				"their leases expired, proxies and SDK clients keep using the ones they have already discovered.",
+				down[0]))
 	}
 	return f.orOK("every registered service has a healthy instance or is in maintenance")
 }
@@ -153,7 +154,7 @@ func rolloutProblem(p *registry.Policy, all []*registry.Instance, running api.Ro
 			fmt.Sprintf("Deploy an accepted version or a fix. If the rollback was a mistake, "+
 				"run 'muster rollout promote %s VERSION'.", p.Service)
 	case running.Progress != nil && running.Warning != "" && age > p.RolloutDuration():
-		return fmt.Sprintf("the rollout of %s is still undecided after %s: %s",
+		return fmt.Sprintf("the rollout of %s has been neither promoted nor rolled back after %s: %s",
 				running.Version, registry.Duration(age.Round(time.Second)), running.Warning),
 			fmt.Sprintf("Run 'muster why %s' to see what happened to the instances.", p.Service)
 	case len(accepted) > 1 && p.Rollouts.Running() == nil:

@@ -1,5 +1,5 @@
-// Package nodeadmin implements the commands that run a node or manage its files: server, recover
-// and tls.
+// Package nodeadmin implements 'muster server', 'muster recover' and 'muster tls'. These commands
+// run a node or manage its files.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the muster CLI. It is not a stable API.
 package nodeadmin

@@ -84,12 +84,13 @@ func describeRecovery(w io.Writer, dir string, recovery *server.Recovery) error 
 
 This node will become the only voter in a new cluster with a new ID. The new cluster keeps all of this node's data.
 
-  Recover only one node: the one whose last entry has the highest term, or the highest index if the terms are equal.
-  Acknowledged writes that never reached this node will be lost. Unacknowledged writes may appear.
+  Recover only one node. Choose the node whose last entry has the highest term. In a tie, choose the highest index.
+  Acknowledged writes that never reached this node will be lost. Unacknowledged writes may take effect.
   The other nodes cannot join the new cluster with their old data. Empty their data directories,
   then restart them with --join set to this node's gossip address.
   The SDK and the CLI switch to the new cluster if one of their configured addresses points to it.
-  Other clients must discard the old cluster's indexes. They can detect the change from the Muster-Cluster header.
+  Other clients must discard any index values that they received from the old cluster.
+  They can recognize the new cluster by the ID in the Muster-Cluster response header.
 
 `, dir, name, recovery.Node().RaftID, recovery.ClusterID(), index, term, cmp.Or(strings.Join(others, ", "), "none"))
 	return err

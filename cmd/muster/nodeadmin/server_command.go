@@ -175,12 +175,12 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
 		"allow reading this `service` without a token; a trailing * matches a prefix; can be repeated")
 	flags.DurationVar(&c.ServiceCertTTL, "service-cert-ttl", auth.DefaultServiceValidity,
-		"lifetime of service certificates; mTLS calls fail if a registry outage lasts until they expire")
+		"lifetime of service certificates; if they expire during a registry outage, mTLS calls fail")
 	flags.Var((*cli.Networks)(&c.TrustedProxies), "trusted-proxy",
 		"address or network of a load balancer whose X-Forwarded-For header is trusted; can be repeated")
 	flags.Var((*cli.DomainNames)(&c.AllowedHosts), "allowed-host", cli.AllowedHostHelp)
 	flags.StringSliceVar(&c.Join, "join", nil,
-		"gossip addresses of other nodes; a new node joins a cluster only through one of these addresses")
+		"gossip addresses of other nodes; a new node uses only these addresses to join a cluster")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster once this many voters have discovered each other (default 1 without --join)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")
@@ -193,8 +193,8 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 			"(default 256MiB or 5% of the disk, whichever is smaller)")
 	flags.IntVar(&c.RaftMultiplier, "raft-multiplier", 1, "scale factor for Raft timeouts on slow networks or disks")
 	flags.Var((*cli.Networks)(&c.CheckAllow), "check-allow",
-		"allow health checks to reach this network even if it is denied by default; "+
-			"also permits expect_body for its addresses; can be repeated")
+		"network that health checks may reach even if it is blocked by default; "+
+			"checks can use expect_body only in these networks; can be repeated")
 	flags.Var((*cli.Networks)(&c.CheckDeny), "check-deny",
 		"network that health checks must not reach; overrides --check-allow; can be repeated")
 	flags.StringVar(&c.Zone, "zone", "", "zone of the node")

@@ -37,7 +37,7 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags.SortFlags = false
 	flags.StringVar(&f.dir, "dir", "pki", "directory containing the CA")
 	flags.StringArrayVar(&f.nodes, "node", nil,
-		"node name and the hostnames or IP addresses that clients use to reach it, as `NAME=HOST,...`; can be repeated")
+		"a node's name and its client-facing hostnames or IP addresses, as `NAME=HOST,...`; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "cluster name to put in the certificates (default "+defaultCluster+")")
 	flags.Var((*cli.Lifetime)(&f.expires), "expires",
 		"certificate lifetime (default 90d for operators; node certificates last as long as the CA)")
@@ -161,8 +161,8 @@ gossip.keys, services.crt and services.key. Nothing is written if the node would
 
 A running node picks up the new files within a second. The old certificate remains valid until it expires.
 
-Use --services when you rotate the services CA. It only copies services.crt and services.key from --dir into the
-directory of every node.`,
+Use --services when you rotate the CA that signs service certificates. This flag does not issue a certificate. It copies
+services.crt and services.key from --dir into every node's directory.`,
 		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
   muster tls issue --dir pki --node n1 --node n2 --node n3
   muster tls issue --dir pki --operator anna --expires 24h`,
@@ -185,7 +185,7 @@ directory of every node.`,
 					return err
 				}
 				all := strings.Join(append([]string{f.dir}, dirs...), ", ")
-				fmt.Fprintf(p.Stdout, "services.crt and services.key are in %s; copy both to each node\n", all)
+				fmt.Fprintf(p.Stdout, "services.crt and services.key are in %s; copy both files to each node\n", all)
 			}
 			for _, s := range subjects {
 				certificate, err := ca.Issue(s)

@@ -1,5 +1,5 @@
-// Package nonblocking provides a writer that keeps a process from blocking when the reader of its
-// output is slow or has gone away.
+// Package nonblocking provides a non-blocking writer for process output, so that a slow or
+// disconnected reader cannot stall the process.
 package nonblocking
 
 import (

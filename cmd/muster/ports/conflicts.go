@@ -80,7 +80,7 @@ func (a Address) Explain(err error) error {
 	case errors.Is(err, syscall.EADDRNOTAVAIL):
 		return fmt.Errorf("%s is not an address of this machine; set a local address with %s", a.Address, a.Flag)
 	case errors.Is(err, syscall.EACCES):
-		return fmt.Errorf("permission denied to listen on %s; choose a port above 1023 with %s",
+		return fmt.Errorf("cannot listen on %s: permission denied; choose a port above 1023 with %s",
 			a.Address, a.Flag)
 	default:
 		return fmt.Errorf("%s: %w", a.Flag, err)

@@ -1,5 +1,5 @@
-// Package ports allocates and opens the ports that commands listen on, explains why a port is
-// unavailable, and serves pprof profiles.
+// Package ports chooses and opens listening ports for muster commands. If a port is unavailable, it
+// reports the cause. The package also serves pprof profiles.
 //
-// This package is part of the command line. It is not a stable API.
+// This package is part of the muster CLI. It is not a stable API.
 package ports

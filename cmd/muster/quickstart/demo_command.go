@@ -38,7 +38,7 @@ func Demo(p *cli.Program) *cobra.Command {
 		Long: `Run three server processes and a sample shop made up of eight services, all on the loopback interface.
 The services call each other through the SDK, and a status line shows live call statistics. All data is deleted on exit.
 
-To open the shop in a browser, add 8 to the HTTP port of the first node (7308 by default).
+By default, you can open the shop in a browser on port 7308. Its port is always the first node's HTTP port plus 8.
 
 Keys (also accepted from a pipe):
   k  kill the leader with SIGKILL; it restarts after 10 s
@@ -68,7 +68,7 @@ If OTEL_EXPORTER_OTLP_ENDPOINT is set, the nodes and the sample services also ex
 		},
 	}
 	cmd.Flags().IntVar(&port, "http-port", 0,
-		"HTTP port of the first node (default 7300; if the ports are in use, 7400, 7500 and so on are tried)")
+		"HTTP port of the first node (default 7300, falling back to 7400, 7500 and so on if ports are in use)")
 	cmd.Flags().Var(&allowedHosts, "allowed-host", cli.AllowedHostHelp)
 	return cli.LimitCommonFlags(cmd)
 }

@@ -73,7 +73,7 @@ func (d devTLSDir) createToken(ctx context.Context, node string) error {
 // firstSteps returns commands to try on the secure cluster.
 func (d devTLSDir) firstSteps(first, last string) string {
 	return fmt.Sprintf(`
-The cluster is secure. This token can modify all services and signs you in to the dashboard:
+The cluster is secure. The token below has write access to all services and can be used to sign in to the dashboard:
 
   export MUSTER_ADDR=%[1]s MUSTER_CA_FILE=%[3]s MUSTER_TOKEN_FILE=%[4]s
   muster register hello --address 127.0.0.1 --port 8081
@@ -87,8 +87,8 @@ Use the operator certificate to create tokens with fewer permissions:
 
   muster token create reader --read hello --tls-dir %[5]s
 
-The token can also request certificates for mutual TLS between services; see docs/guides/mutual-tls.md for an example.
-Allow a caller to reach a service:
+The token in MUSTER_TOKEN_FILE can also request certificates for mutual TLS between services; see
+docs/guides/mutual-tls.md for an example. To allow the shop service to call hello, run:
 
   muster allow hello shop --tls-dir %[5]s
   muster access hello

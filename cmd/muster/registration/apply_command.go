@@ -36,8 +36,8 @@ checks the token's permissions first, then writes only what has changed. A file 
   policies:
     payments: {timeout: 2s}
 
-An instance can also set id, zone, weight, tags, metadata and identity. These instances have no lease, so they do not
-send heartbeats. The registry nodes run their health checks.
+An instance can also set id, zone, weight, tags, metadata and identity. Instances registered from a file have no
+lease and do not send heartbeats. Their health checks are run by the registry nodes.
 
 The owner is a name that you choose for a group of instances. The command changes only instances that belong to the
 owners named in the files. If an instance is already registered by someone else, the command writes nothing, explains
@@ -100,8 +100,8 @@ func explainConflicts(conflicts []files.Conflict) error {
 		lines = append(lines, c.String())
 		lines = append(lines, howToTakeOver(c)...)
 	}
-	return fault.Conflictf("nothing was written; remove these conflicting entries or take them over:\n%s",
-		strings.Join(lines, "\n"))
+	return fault.Conflictf("nothing was written; remove these conflicting entries, "+
+		"or take over the instances they conflict with:\n%s", strings.Join(lines, "\n"))
 }
 
 // howToTakeOver returns indented lines that explain how an entry can replace the instance it conflicts with.
@@ -200,7 +200,7 @@ func printDifference(p *cli.Program, result files.Result, o files.Options) error
 			continue
 		case c.Action == registrar.Deregister && !o.Prune:
 			row.Action = "keep"
-			row.Detail = "--prune would deregister it"
+			row.Detail = "use --prune to deregister it"
 		case c.Action != registrar.Wait && c.Err == nil:
 			output.Changed++
 		}

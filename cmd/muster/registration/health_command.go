@@ -45,7 +45,7 @@ check's own result changes.`,
 
 func showStatus(response apiclient.Response[registry.Instance]) string {
 	i := response.Body
-	status := cmp.Or(cli.StatusOf(&i), "out of maintenance, but not registered")
+	status := cmp.Or(cli.StatusOf(&i), "out of maintenance (the instance is not currently registered)")
 	if host := i.Maintenance.Host; host != "" {
 		status += " via host " + host
 	}

@@ -33,7 +33,7 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.IntVar(&r.instance.Port, "port", 0, "port that clients connect to (required)")
 	flags.StringVar(&r.instance.ID, "id", "", "instance ID, unique within the service (default ADDRESS:PORT)")
 	flags.StringArrayVar(&r.instance.Tags, "tag", nil,
-		"`tag` to add to the instance (not split on commas); can be repeated")
+		"`tag` to add to the instance; repeat the flag for multiple tags, since commas are not separators")
 	flags.Var(r.metadata, "meta", "instance metadata; can be repeated")
 	flags.StringVar(&r.instance.Zone, "zone", "", "zone that the instance runs in")
 	flags.IntVar(&r.instance.Weight, "weight", 0, "relative share of traffic, from 1 to 65535 (default 100)")

@@ -20,7 +20,7 @@ func Maintenance(p *cli.Program) *cobra.Command {
 	var drain time.Duration
 	cmd := &cobra.Command{
 		Use:   "maintenance [SERVICE ID on|off | --host HOST on|off]",
-		Short: "Enable, disable or list maintenance for instances and hosts",
+		Short: "Manage maintenance mode for instances and hosts",
 		Long: `Use 'on' to remove an instance from discovery without deregistering it, and 'off' to restore it. With
 no arguments, the command lists all instances and hosts that are in maintenance.
 
@@ -29,7 +29,7 @@ can turn maintenance off even while the instance is not registered.
 
 With --host, maintenance applies to every instance at that address, including any that register later, and lasts
 until you turn it off. The command then waits for clients to acknowledge the change, as 'muster deregister --drain'
-does. Using --host requires a token with write permission on _hosts.`,
+does. To use --host, your token must have write permission on the reserved name _hosts.`,
 		Example: `  muster maintenance payments payments-1 on --reason "deploy of 2.4"
   muster maintenance payments payments-1 off
   muster maintenance --host 10.0.0.7 on --reason "new kernel"`,
@@ -74,15 +74,15 @@ does. Using --host requires a token with write permission on _hosts.`,
 				return cli.Send(cmd.Context(), p, call, show)
 			}
 			if site := sitecopy.Site(args[1]); site != "" && enabled {
-				p.Hintf("warning: this instance was copied from site %s; it will stay in maintenance "+
-					"during future failovers too, until you turn maintenance off", site)
+				p.Hintf("warning: this instance was copied from site %s; maintenance stays on "+
+					"until you turn it off, even across future failovers", site)
 			}
 			return cli.Send(cmd.Context(), p, apiclient.SetMaintenance(args[0], args[1], m), showStatus)
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "reason for enabling maintenance")
 	cmd.Flags().StringVar(&host, "host", "",
-		"address of the host, exactly as it appears in its instances, or the name of a cluster member")
+		"host address, exactly as shown by 'muster discover', or the name of a cluster member")
 	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second,
 		"how long to wait for clients to acknowledge the change (requires --host)")
 	return cmd

@@ -59,9 +59,9 @@ func warnIfManaged(p *cli.Program, old, now *registry.Instance) {
 	switch {
 	case owner != "" && owner != now.Metadata[registrar.OwnerKey]:
 		p.Hintf("warning: this instance was managed by %s and will no longer be updated or removed automatically; "+
-			"to undo this, deregister it so that its previous owner can register it again", owner)
+			"to return the instance to that owner, deregister it", owner)
 	case old.RegistrationID != "" && hasValidLease:
-		p.Hintf("warning: a running process keeps this instance registered, so this change will soon be reverted; " +
+		p.Hintf("warning: this instance is managed by a running process, which will soon revert this change; " +
 			"reconfigure that process or use 'muster maintenance'")
 	}
 }
@@ -126,8 +126,8 @@ func Deregister(p *cli.Program) *cobra.Command {
 With --drain, the command then waits for the service's clients to acknowledge the removal, so that you can stop the
 instance without failing any calls. It waits only for clients that support acknowledgments.
 
-The output lists any clients that did not acknowledge in time. If a registry node was unreachable or has just
-started, its clients are unknown, and the node is listed as node:NAME instead.`,
+The output lists any clients that did not acknowledge in time. An entry of the form node:NAME means that the clients
+of that registry node are unknown, because the node was unreachable or has just started.`,
 		Example: `  muster deregister payments payments-1
   muster deregister payments payments-1 --drain 5s && kill $PID`,
 		Args:              cli.ExactArgs("SERVICE", "ID"),

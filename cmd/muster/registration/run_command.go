@@ -54,20 +54,20 @@ func Run(p *cli.Program) *cobra.Command {
 even if no registry node is reachable.
 
 To register an application that is already running, omit COMMAND. To run a worker or job that only makes outbound
-calls, omit --port, and nothing is registered.
+calls, omit --port. In that case, no instance is registered.
 
 The instance is registered once its port accepts TCP connections, and is marked unhealthy while the port refuses
 them. If the application has no TCP port, use --watch-port=false. If another process is already serving as the same
 instance, this command takes over the registration only after COMMAND starts listening.
 
-Startup is complete when the instance is healthy. If the registry is down, an open port is enough. If automatic
-rollouts are enabled, a new version must also be accepted by its rollout, so a bad version halts the deployment. See
-'muster rollout enable --help'.
+Startup is complete when the instance is healthy or, if the registry is down, when the application's port is open. If
+automatic rollouts are enabled, startup also waits for the version to be accepted, so a bad version halts the
+deployment. See 'muster rollout enable --help'.
 
 Under systemd with Type=notify, 'systemctl restart' waits for startup to complete. For other supervisors, set
---ready-addr and point an HTTP readiness probe at that address. It returns 503 during startup, and then 200 for as
-long as the application's port is open. Do not use it for other probes: a TCP probe always passes, and a liveness
-probe would kill a canary that is waiting for its rollout.
+--ready-addr and point an HTTP readiness probe at that address. The endpoint returns 503 during startup, and then 200
+for as long as the application's port is open. Do not use the endpoint for other probes: a TCP probe always passes,
+and a liveness probe would kill a canary that is waiting to be accepted.
 
 Signals are forwarded to the application. Before forwarding SIGTERM or SIGINT, the command deregisters the instance
 and waits for clients to acknowledge the change. --drain limits this wait. Some callers, such as Traefik and DNS
@@ -94,13 +94,13 @@ With --identity-dir, the certificate files are written to that directory before 
 application uses them to terminate mTLS itself, add --mtls.
 
 With --forward, this command listens on --port in place of the application. It accepts only mTLS, applies the access
-rules enabled by 'muster enforce', and forwards each connection to the application. It probes the application's port
-until the port opens, and resumes probing only if a connection is refused.
+rules enabled by 'muster enforce', and forwards each connection to the application. Once the application's port is
+open, the command stops probing the port. Probing resumes if the application refuses a connection.
 
 On Linux, --forward adds two safeguards. First, forwarded connections come from the machine's network address,
 because many applications trust connections from 127.0.0.1. Second, startup fails if the application also listens on
-a network interface, where callers could bypass mTLS. This is tolerated while --allow-plain admits every caller
-anyway.
+a non-loopback address, because callers could use that address to bypass mTLS. While --allow-plain admits plaintext
+callers, the command prints a warning instead of failing.
 
 Use port 0 to run several versions on one machine with the same flags. If the port in --port or --forward is 0, the
 command picks a free port between 20000 and 29999, and the application must listen on the port given in $PORT. On
@@ -161,7 +161,7 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.DurationVar(&r.drain, "drain", defaultRunDrain,
 		"maximum time to wait for deregistration before forwarding SIGTERM or SIGINT")
 	settings.DurationVar(&r.shutdownDelay, "shutdown-delay", 0,
-		"extra time to wait after the drain before signaling the process, "+
+		"extra delay between deregistering the instance and signaling the application, "+
 			"so that callers such as Traefik and DNS clients can notice the deregistration")
 	cli.AllowZero(settings, "shutdown-delay")
 	settings.StringVar(&r.readyAddr, "ready-addr", "",

@@ -58,8 +58,8 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 	isIP := net.ParseIP(instanceAddress) != nil
 	needed := loopbackFor(instanceAddress)
 	if isIP && needed.Is4() != application.Addr().Is4() {
-		return cli.Usagef("--forward %s uses a different IP version than instance address %s, so all callers would "+
-			"appear to come from loopback and the application might trust them; use --forward %s",
+		return cli.Usagef("--forward %s and instance address %s must use the same IP version; otherwise, "+
+			"the application might trust remote callers as local; use --forward %s",
 			application, instanceAddress, netip.AddrPortFrom(needed, application.Port()))
 	}
 	return nil
@@ -67,13 +67,13 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 
 // describeAdmission says which callers get in through the forwarder.
 func (r *runFlags) describeAdmission() string {
-	text := fmt.Sprintf("port %d accepts only mTLS; any service may connect unless %s enforces its access rules; "+
+	text := fmt.Sprintf("port %d accepts only mTLS; any service may connect unless access rules are enforced for %s; "+
 		"to also accept plaintext during a migration, use --allow-plain",
 		r.instance.Port, r.service)
 	if r.allowPlain {
 		text = fmt.Sprintf("port %d accepts both mTLS and plaintext (--allow-plain); "+
-			"anyone may connect unless %s enforces its access rules; "+
-			"callers must still use mTLS if the application has its own TLS or a server-first protocol",
+			"anyone may connect unless access rules are enforced for %s; "+
+			"note that applications that use TLS or a server-first protocol are reachable only over mTLS",
 			r.instance.Port, r.service)
 	}
 	if proxy.ForwardsFromLoopback {

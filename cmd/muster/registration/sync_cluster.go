@@ -24,9 +24,11 @@ func syncCluster(p *cli.Program) *cobra.Command {
 		Use:   "cluster NAME",
 		Short: "Make services at another site available for calls and failover",
 		Long: `Make services at another site available to local callers. Whenever a service has no healthy local
-instance, the sync copies its instances from the remote Muster cluster into the local one, and callers connect to
-them directly. A service that runs at both sites therefore fails over and back automatically, and one that runs only
-at the remote site is always reachable. Use --dry-run to see which services can fail over.
+instance, the sync copies the service's remote instances into the local Muster cluster. Callers then connect to those
+instances directly.
+
+A service that runs at both sites fails over automatically, and fails back when a local instance recovers. A service
+that runs only at the remote site is always served from there. Use --dry-run to see which services can fail over.
 
 NAME is a name that you choose for the remote site. The copied instances are marked with the owner cluster:NAME.
 
@@ -72,7 +74,7 @@ func (f *clusterFlags) run(ctx context.Context, p *cli.Program, site string) err
 	}
 
 	if len(f.services) == 0 {
-		return cli.Usagef("--service is required: name the services that may be served from %s", site)
+		return cli.Usagef("--service is required: specify which services to copy from %s", site)
 	}
 	if len(f.from) == 0 {
 		return cli.Usagef("--from is required: specify the addresses of the nodes in %s", site)

@@ -17,8 +17,8 @@ import (
 )
 
 const copyHelp = `
-If the sync stops or cannot read from the --from address, the instances it has copied stay registered. They have a
-15-minute lease, which only a running sync renews.
+The copied instances stay registered if the sync stops or the server at --from is unavailable. However, their leases
+expire within 15 minutes after the sync stops.
 
 For redundancy, you can run two identical syncs side by side. Syncs that read from different datacenters or clusters
 must use different values for NAME.`

@@ -86,8 +86,8 @@ func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.StringVar(&f.address, "address", "",
 		"address that callers use to reach this host (default the local address used to reach the nodes)")
 	settings.StringVar(&f.hostName, "host-name", "",
-		"name that marks the instances as belonging to this container engine; "+
-			"each engine on a host requires its own (default the engine's host name)")
+		"name that identifies this container engine as the owner of its instances; "+
+			"must be unique if a host runs several engines (default the engine's host name)")
 }
 
 // identify sets the name and the address of an engine, unless flags have set them.

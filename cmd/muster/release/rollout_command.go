@@ -26,7 +26,7 @@ no other accepted version can take over the traffic. It does not stop any instan
 			`Accept the canary or a rejected version immediately, without comparing it to the baseline. Its
 instances then receive their full share of traffic.`),
 		rolloutAction(p, api.RolloutRetry, "Retry the rollout of a rejected version",
-			"Clear the rejection of a version. A new rollout starts as soon as it has a healthy instance."))
+			"Clear the rejection of a version. A new rollout starts as soon as the version has a healthy instance."))
 }
 
 func rolloutEnable(p *cli.Program) *cobra.Command {
@@ -38,8 +38,8 @@ func rolloutEnable(p *cli.Program) *cobra.Command {
 and form the baseline. An instance's version is taken from its 'version' metadata key.
 
 From then on, a rollout starts as soon as a new version has a healthy instance. The new version, called the canary,
-receives at most 5% of traffic for the first quarter of the duration, and its normal share after that. It is rolled back
-if it has a higher failure rate than the baseline, is twice as slow, or crashes.
+receives at most 5% of traffic for the first quarter of the rollout, and its normal share after that. The canary is
+rolled back if it crashes, fails more often than the baseline, or is twice as slow as the baseline.
 
 Muster does not start or stop instances. However, 'muster run' and the SDK do not report a canary instance as ready
 until its version is accepted, so a deployment tool that waits for readiness stops at a bad version.
@@ -73,7 +73,8 @@ func hintBeforeEnabling(p *cli.Program, s cli.Service) {
 		p.Hintf("warning: %s has no instances, so its first version will be accepted without a canary rollout",
 			s.Policy.Service)
 	case hasUnversioned:
-		p.Hintf("warning: instances without a version do not trigger rollouts; set one with --meta version=VERSION")
+		p.Hintf("warning: instances without a version do not trigger rollouts; " +
+			"register them with --meta version=VERSION")
 	case len(s.Healthy) > 1 && s.Policy.RolloutDuration() == 0 && len(s.Policy.Split) == 0:
 		p.Hintf("warning: %d versions are running, and all of them will become the baseline; "+
 			"to reject a version, run 'muster rollout abort %s VERSION'", len(s.Healthy), s.Policy.Service)
@@ -152,9 +153,9 @@ func rolloutStatus(p *cli.Program) *cobra.Command {
 		Long: `Show the progress of a version's rollout until the version is accepted or rejected. If no version is
 given, follow the latest rollout. The command is read-only, so interrupting it does not affect the rollout.
 
---timeout limits how long the command waits for a healthy instance of the version to appear. This also applies to a
-version that was accepted earlier. Once the rollout is running, the command waits indefinitely, even during a cluster
-outage.
+The command first waits for the version to have a healthy instance, even if the version has already been accepted.
+--timeout limits only this initial wait. Once the rollout is running, the command waits indefinitely, even during a
+cluster outage.
 
 The exit status is 0 if the version is accepted, 1 if it is rejected, 3 if automatic rollouts are disabled, and 8 if the
 command times out or is interrupted.

@@ -62,7 +62,7 @@ If no shares are given, the command shows the current split along with call stat
 			})
 		},
 	}
-	cmd.Flags().BoolVar(&remove, "clear", false, "remove all shares except those given as arguments")
+	cmd.Flags().BoolVar(&remove, "clear", false, "remove the existing split before applying any new shares")
 	return cmd
 }
 

@@ -1,5 +1,5 @@
-// Package sidecar implements 'muster proxy'. It also provides the proxy and identity flags and the
-// startup code that this command shares with 'muster run'.
+// Package sidecar implements 'muster proxy'. It also contains the code that 'muster run' reuses:
+// the proxy flags, the identity flags and the startup logic.
 //
-// This package is part of the command-line tool and is not a stable API.
+// This package is part of the muster CLI. It is not a stable API.
 package sidecar

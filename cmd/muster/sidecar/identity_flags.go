@@ -33,8 +33,8 @@ type IdentityFlags struct {
 // AddTo adds --identity-dir and --identity-socket.
 func (f *IdentityFlags) AddTo(flags *pflag.FlagSet) {
 	flags.StringVar(&f.Dir, "identity-dir", "",
-		"directory in which to store and renew tls.crt, tls.key and ca.crt, so that they survive restarts "+
-			"and other processes can use them (default under systemd's $CACHE_DIRECTORY)")
+		"directory in which to keep tls.crt, tls.key and ca.crt up to date, for use by other processes "+
+			"and after a restart (defaults to a location in systemd's $CACHE_DIRECTORY, if set)")
 	flags.StringVar(&f.socket, "identity-socket", "",
 		"`path` of a Unix socket on which to serve the certificate over the SPIFFE Workload API")
 }

@@ -126,7 +126,7 @@ On SIGINT or SIGTERM, the proxy stops accepting connections and finishes in-flig
 			"route all HTTP requests on a port to one service, given as `[HOST:]PORT=SERVICE`; can be repeated")
 		settings.StringVar(&flags.Zone, "zone", "", "prefer instances in this zone")
 		settings.StringVar(&caller, "caller", "",
-			"caller name shown in the dashboard and in traces (default the value of --identity, or \"proxy\")")
+			"caller name shown in the dashboard and in traces (defaults to --identity if set, otherwise \"proxy\")")
 		settings.StringVar(&identity.Name, "identity", "",
 			"make mTLS calls with the identity of this `service`; --listen and --tcp must use loopback addresses")
 		identity.AddTo(settings)

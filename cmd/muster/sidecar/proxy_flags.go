@@ -55,7 +55,7 @@ func (f *ProxyFlags) AddTo(flags *pflag.FlagSet, prefix, listen string) {
 	cli.AllowZero(flags, prefix+"try-timeout")
 	flags.StringVar(&f.CacheFile, prefix+"cache-file", "",
 		"file that caches instances and policies so that the proxy can start while the registry is down "+
-			"(default under systemd's $CACHE_DIRECTORY)")
+			"(defaults to a file in systemd's $CACHE_DIRECTORY, if set)")
 }
 
 // Open returns the configuration of the flags, with open ports.

@@ -1,5 +1,5 @@
-// Package clustertest provides shared fixtures for testing the packages under cluster: a state
-// machine, a network with a firewall, and a log.
+// Package clustertest provides test fixtures for the cluster package and its subpackages: a state
+// machine, an in-memory network that can be partitioned, and a recorder for log output.
 package clustertest
 
 import (

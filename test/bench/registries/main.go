@@ -1,5 +1,6 @@
-// Registries benchmarks Muster against etcd and Consul, and against a minimal server that measures
-// the cost of Raft and net/http alone. It requires Linux and must be run from the repository root.
+// The registries command compares the performance of Muster, etcd and Consul. For reference, it
+// also measures a minimal server that uses only Raft and net/http. It requires Linux and must be
+// run from the repository root.
 //
 // Flags select other benchmarks. With -growth, it measures how Muster scales with the number of
 // instances and read replicas. With -clients, it starts thousands of SDK clients. With -consul-api,

@@ -1,5 +1,5 @@
-// Payments is the sample application that the tests of the release guide deploy. It is unaware of
-// Muster.
+// The payments command is a sample application for testing the release guide. It contains no
+// Muster-specific code.
 //
 // It reads its version and behavior, such as "2.4 slow", from a file named "release" next to the
 // executable. The behaviors are good, failing, slow, crashing and exiting. It listens on $PORT

@@ -1,6 +1,6 @@
-// Floor measures the minimum cost of a write with net/http, hashicorp/raft and raft-boltdb. It does
-// no parsing or forwarding and keeps no state. Requests that arrive together are batched into one
-// log entry.
+// Floor is a minimal Raft server that gives the benchmarks a lower bound on the cost of a write. It
+// uses net/http, hashicorp/raft and raft-boltdb. It does not parse or forward requests and keeps no
+// state. Requests that arrive together are batched into one log entry.
 //
 // Usage:
 //
