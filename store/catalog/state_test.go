@@ -2,6 +2,7 @@ package catalog_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/musterhq/muster/internal/testutil/sample"
@@ -91,7 +92,7 @@ func TestQuery(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 		for i := range service.Instances() {
-			if c.query.Match(i) != slices.Contains(selected, i) {
+			if c.query.Match(i) != slices.Contains(strings.Fields(ids(selected)), i.ID) {
 				t.Errorf("%s: Match and Select differ for %s", name, i.ID)
 			}
 		}
