@@ -71,7 +71,7 @@ func publicKeyOf(text string, template *x509.Certificate) (crypto.PublicKey, err
 
 	if asksForOtherNames(request, template) {
 		names := append([]string{template.URIs[0].String()}, template.DNSNames...)
-		return nil, fmt.Errorf("must not request names other than %s; omit the names, which are added automatically",
+		return nil, fmt.Errorf("may only request the SANs %s; these are added automatically, so you can omit them",
 			strings.Join(names, ", "))
 	}
 	if !isAcceptedKey(request.PublicKey) {

@@ -21,7 +21,7 @@ const (
 )
 
 var errNotRegisteredAgain = errors.New(
-	"cluster was replaced and instances have not re-registered with the new cluster yet")
+	"cluster was replaced; waiting for instances to re-register")
 
 // awaitRegistrations keeps the cache in use after the cluster was replaced, as if no node
 // responded. An empty registry would fail calls to instances that work. It returns when each

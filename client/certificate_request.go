@@ -14,7 +14,8 @@ import (
 // background.
 var ErrNoCertificate = mtls.ErrNoCertificate
 
-// Identity implements [lb.Source]. Applications should use [Client.IdentityStatus] instead.
+// Identity returns the client's mTLS identity, or nil if none is configured. It exists to implement
+// [lb.Source]; applications should use [Client.IdentityStatus] instead.
 func (c *Client) Identity() *mtls.Identity { return c.identity }
 
 // openIdentity returns nil if the configuration has no identity.

@@ -43,29 +43,29 @@ var (
 	// error names the permission.
 	ErrForbidden = api.ErrForbidden
 
-	// ErrUnreachable is yielded by a watch when no node is responding, which means that the last
-	// snapshot may be stale. The watch keeps running.
+	// ErrUnreachable is reported by a watch when no node is responding. The watch keeps running,
+	// but its most recent snapshot may be stale.
 	ErrUnreachable = errors.New("client: no node is responding")
 
-	// ErrClusterReset is yielded by a watch when the cluster was restored from older data or replaced
-	// by another cluster. The next snapshot may be older than the previous one.
+	// ErrClusterReset is reported by a watch after the cluster has been restored from older data or
+	// replaced by another cluster. The watch's next snapshot may contain older data than its last.
 	ErrClusterReset = errors.New("client: cluster was restored from older data or replaced")
 
 	// ErrTooManyServices is returned when the client has reached the limit on the number of
 	// services that it can watch at once.
 	ErrTooManyServices = errors.New("client: too many watched services")
 
-	// ErrTooLarge indicates that the instance list of a service is too large for the client. For a
-	// watch, the limit is 64 MiB. The client retries that service every 30 seconds. Other services
+	// ErrTooLarge indicates that a service's instance list exceeds the client's size limit, which
+	// is 64 MiB for a watch. The client retries the failed watch every 30 seconds. Other services
 	// are not affected.
 	ErrTooLarge = apiclient.ErrTooLarge
 
 	// ErrOtherCluster is returned when all reachable nodes belong to a different cluster than the
 	// one the client has been using.
 	//
-	// The client switches to the new cluster once an address in [Config.Addrs] has served that
-	// cluster for 30 seconds. If the new cluster was created by recovering the old one, the client
-	// switches immediately.
+	// If an address in [Config.Addrs] keeps pointing to the other cluster for 30 seconds, the client
+	// switches to that cluster. The client switches immediately if the other cluster was rebuilt
+	// from the original one with 'muster recover'.
 	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
 

@@ -82,9 +82,13 @@ type Config struct {
 	// built from the host name, the process ID and a random suffix.
 	Name string
 
-	// Caller is the name under which this application appears in the registry's lists of callers
-	// and watchers. It must be a valid service name. The default is Identity, if set. Otherwise it
-	// is the first service that the client registers, or else the name of the executable.
+	// Caller is this application's name in the registry's lists of callers and watchers. It must be
+	// a valid service name. If Caller is empty, the client uses the first available value from this
+	// list:
+	//
+	//   - Identity
+	//   - the name of the first service that the client registers
+	//   - the name of the executable
 	Caller string
 
 	// CacheFile is the path of a file in which the cache is persisted, so that the application can

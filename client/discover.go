@@ -15,11 +15,12 @@ import (
 // excluded. Discover ignores the traffic split in the service's policy; use package lb to honor it.
 //
 // The first call for a service starts a watch and waits for the instances to arrive. Later calls
-// are served from the cache; see [Config.Linger]. The result reflects the client's own writes.
+// are served from the cache; see [Config.Linger]. The result normally reflects the client's own
+// writes.
 //
 // If no node responds, Discover returns the cached instances, and [Client.Age] reports how old they
-// are. In that case the result may be missing the client's recent writes. Discover returns such an
-// incomplete result only after trying every node.
+// are. If the cache does not yet reflect one of the client's own writes, Discover tries every node
+// before falling back to the cache.
 //
 // Discover returns [registry.ErrServiceNotFound] if the service has no instances, and
 // [registry.ErrNoHealthyInstances] if none of them is healthy. If the context deadline or
@@ -99,9 +100,9 @@ func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query)
 	return valuesOf(response.Body.Instances), nil
 }
 
-// Age returns the time since the cached data for a service was last confirmed to be current. This
-// is normally a few seconds, as long as nodes are responding. The second result is false if the
-// service is not cached.
+// Age returns how long ago the client last confirmed that its cached data for a service was up to
+// date. The age is normally a few seconds, as long as the nodes are responding. The second result
+// is false if the service is not cached.
 func (c *Client) Age(service string) (time.Duration, bool) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -121,8 +122,8 @@ type readOptions apiclient.Query
 // completed before the call. The node must contact the leader, so the read requires a quorum.
 func Linearizable() ReadOption { return func(q *readOptions) { q.Linearizable = true } }
 
-// MaxStale limits how stale the result may be. A node may serve the read only if it has confirmed
-// with the leader, within the given duration, that its state is current.
+// MaxStale limits how stale the result may be. For example, with an age of 5 seconds, a node serves
+// the read only if it was known to be up to date with the leader within the last 5 seconds.
 func MaxStale(age time.Duration) ReadOption { return func(q *readOptions) { q.MaxStale = age } }
 
 // Tag selects instances that have the given tag. If it is used more than once, an instance must

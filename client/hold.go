@@ -9,31 +9,33 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// HoldError indicates that a rollout is preventing an instance from becoming ready. Either the
-// instance's version is still being evaluated as the canary, or the rollout has rejected that
-// version. See [Registration.AwaitReady].
+// HoldError indicates that an instance is not ready because its version has not passed a canary
+// rollout. The version is either still being evaluated or has been rejected. See
+// [Registration.AwaitReady].
 type HoldError struct {
 	Service string
 	Version string
 	State   registry.RolloutState // [registry.RolloutRunning] or [registry.RolloutRolledBack]
 
 	// Pending reports whether the instance can still become ready without operator intervention. If
-	// so, a supervisor should keep waiting. Pending is true for a healthy instance in two cases:
+	// so, a supervisor should keep waiting. Pending is true if the instance is healthy and one of
+	// the following applies:
 	//
 	//   - The instance runs the canary version.
-	//   - The instance runs a rejected version, but may be needed as a last resort because the
-	//     baseline has no healthy instances.
+	//   - The instance runs a rejected version, and the baseline has no healthy instances. The
+	//     instance may then be needed as a last resort.
 	Pending bool
 
-	// Elapsed is how far the rollout has progressed, and Duration is its total length. Both are 0
-	// unless the instance is healthy and runs the canary version.
+	// Elapsed and Duration report the rollout's progress: the time completed so far, and the total
+	// time required. They are set only if the instance is healthy and is running the canary
+	// version.
 	Elapsed, Duration time.Duration
 
 	detail string
 }
 
-// Error explains why the instance is not ready. The message omits the rollout's progress, so it
-// stays the same until the reason changes.
+// Error returns a message that explains why the instance is not ready. The message does not include
+// the rollout's progress, and therefore changes only when the reason does.
 func (e *HoldError) Error() string {
 	text := fmt.Sprintf("%s %s is the canary and is waiting to be accepted or rejected", e.Service, e.Version)
 	if e.State == registry.RolloutRolledBack {

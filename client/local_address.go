@@ -17,13 +17,13 @@ const cachedNodesWait = 3 * time.Second
 // a container with published ports, configure the address explicitly instead. If the address can
 // change, see [Client.AwaitAddressChange].
 //
-// The result is a loopback address only if the whole cluster runs on loopback. If [Config.Addrs]
-// contains only loopback addresses, LocalAddress fetches the advertised addresses of the nodes and
-// uses the route to those addresses instead.
+// LocalAddress returns a loopback address only if the whole cluster runs on loopback. If
+// [Config.Addrs] contains only loopback addresses, LocalAddress asks the cluster for the nodes'
+// advertised addresses. It then returns the source address for reaching those nodes.
 //
-// The advertised addresses are cached in memory and in [Config.CacheFile]. LocalAddress falls back
-// to the cache if fetching them fails or takes more than 3 seconds. If the cache is empty,
-// LocalAddress waits for the fetch to finish and returns any error.
+// The cluster's answer is cached in memory and in [Config.CacheFile]. If a later request fails or
+// takes more than 3 seconds, the cached answer is used. Without a cached answer, LocalAddress waits
+// for the request to complete and returns an error if it fails.
 func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	return apiclient.LocalAddress(ctx, c.config.Addrs, c.advertisedAddresses)
 }

@@ -21,10 +21,12 @@ const rulesRetryDelay = 10 * time.Second
 // specify who may call it. Serve HTTP, gRPC or any other protocol on the listener without adding
 // TLS. Closing the listener closes l. If Config.Identity is not set, Listener returns l unchanged.
 //
-// The listener also accepts plaintext connections, unless [Config.RejectPlaintext] is set or
-// enforcement is turned on for the access rules. To detect plaintext, the listener waits for the
-// caller's first byte. Callers without mTLS therefore cannot connect if the server speaks first or
-// uses its own TLS.
+// The listener also accepts plaintext connections, unless [Config.RejectPlaintext] is set or the
+// access rules are enforced. It tells plaintext from mTLS by the first byte that the caller sends.
+// As a result, callers must use mTLS in two cases:
+//
+//   - The protocol requires the server to send data first, as MySQL and SMTP do.
+//   - The server adds its own layer of TLS.
 //
 // No connections are accepted until the certificate and the access rules have been loaded. When the
 // rules change, the listener closes any connections that are no longer allowed. After
@@ -68,8 +70,9 @@ func CallerOf(r *http.Request) string {
 	return CallerAt(local)
 }
 
-// CallerAt is like [CallerOf], but for protocols other than HTTP. Pass it the result of
-// [net.Conn.LocalAddr] for the accepted connection.
+// CallerAt returns the identity of the caller on a connection accepted from a [Client.Listener].
+// The argument must be the value returned by the connection's LocalAddr method. HTTP handlers can
+// use [CallerOf] instead.
 func CallerAt(local net.Addr) string { return mtls.CallerAt(local) }
 
 // followRules passes the access rules to the listeners until ctx ends.

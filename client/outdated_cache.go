@@ -10,8 +10,7 @@ import (
 
 // CacheError returns an error if the cached instances of a service may be stale, and nil if the
 // cache is in sync with the registry. The error includes the cause and the age of the cached data.
-// When a call fails, the lb, mesh and grpcresolver packages include this error in the one they
-// return.
+// The lb, mesh and grpcresolver packages add this information to the errors of failed calls.
 //
 // The error matches one of the following:
 //

@@ -32,7 +32,7 @@ func (d policyDecoder) decode(service string, encoded json.RawMessage) receivedP
 	if err := decoder.Decode(&policy.decoded); err != nil && !d.logged[err.Error()] {
 		d.logged[err.Error()] = true
 		d.logger.Warn("ignoring unsupported policy settings",
-			"service", service, "error", err, "hint", "upgrade this caller to apply the full policy")
+			"service", service, "error", err, "hint", "these settings require a newer version of the SDK or proxy")
 	}
 	return policy
 }

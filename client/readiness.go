@@ -48,10 +48,12 @@ var (
 // of a bad version. AwaitReady keeps waiting even after a rejection, because an operator can still
 // promote the version. While the instance is held back, onWait receives a [*HoldError].
 //
-// An instance is not held back if it starts in maintenance. An instance of a rejected version is
-// also released once the baseline (the established version) has had no healthy instances for
-// [registry.RolloutGracePeriod]. Otherwise, a fleet running only the rejected version could never
-// start.
+// An instance is not held back in the following cases:
+//
+//   - It starts in maintenance.
+//   - Its version was rejected, but the baseline (the established version) has had no healthy
+//     instances for [registry.RolloutGracePeriod]. Without this exception, a fleet running only the
+//     rejected version could never start.
 //
 // # Registry outages
 //

@@ -17,9 +17,9 @@ import (
 // DefaultTTL is the lease TTL used when neither the instance nor [WithTTL] specifies one.
 const DefaultTTL = 15 * time.Second
 
-// DefaultDeregisterAfter is how long an instance stays registered by default after its lease
-// expires. It is long enough to cover a weekend, so an instance that crashes on Friday is still
-// listed on Monday. Override it in the instance's lease or with [WithDeregisterAfter].
+// DefaultDeregisterAfter is the default time between the expiry of an instance's lease and its
+// automatic deregistration. An instance that crashes on Friday is therefore still listed on Monday.
+// To use a different value, set it in the instance's lease or pass [WithDeregisterAfter].
 const DefaultDeregisterAfter = 72 * time.Hour
 
 // RegisterOption configures a call to [Client.Register].
@@ -50,9 +50,9 @@ func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
 }
 
-// AsStandby is like [InBackground], but never takes over an instance from another client. If
-// another client has already registered the same instance, the new [Registration] waits in the
-// [Superseded] state until that client is gone.
+// AsStandby is like [InBackground], but never replaces another client's registration of the same
+// instance. Instead, the new [Registration] waits in the [Superseded] state until the other client
+// is gone.
 func AsStandby() RegisterOption {
 	return func(o *registerOptions) {
 		o.background = true
@@ -71,12 +71,12 @@ func AsStandby() RegisterOption {
 // Calling Register again with the same service and ID updates the instance and returns the same
 // [Registration]. If the update fails, the previous definition stays in effect.
 //
-// If a second client later registers the same service and ID, it takes over the instance. The first
-// client's Registration enters the [Superseded] state, and its calls to Register for that instance
-// return [registry.ErrSuperseded]. The first client takes the instance back as soon as the second
-// one deregisters it. If the second client's lease expires instead, the first client waits one more
-// TTL. Each client sets [registry.Instance.RegistrationID] so that the registry can tell them
-// apart.
+// If another client later registers the same service and ID, that client takes over the instance.
+// The registry tells the two apart by [registry.Instance.RegistrationID], which is set
+// automatically. After a takeover, the original Registration enters the [Superseded] state, and
+// calling Register again returns [registry.ErrSuperseded]. The original client reclaims the
+// instance as soon as the other client deregisters it, or one TTL after the other client's lease
+// expires.
 func (c *Client) Register(
 	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
 ) (_ *Registration, err error) {

@@ -17,9 +17,8 @@ import (
 // State is the state of a [Registration].
 type State string
 
-// These are the states of a [Registration]. A registration never leaves the Deregistered or
-// Abandoned state. If Close or Drain is called on a Superseded registration, that state becomes
-// final too.
+// These are the states of a [Registration]. Deregistered and Abandoned are final. Superseded is
+// final only after Close or Drain has been called.
 const (
 	Registering  State = "registering"  // the registry has not acknowledged the instance yet
 	Registered   State = "registered"   // the instance is registered and heartbeats are succeeding
@@ -28,8 +27,8 @@ const (
 	Deregistered State = "deregistered" // the instance was removed by Close or Drain
 	Abandoned    State = "abandoned"    // the client was closed, so the lease will expire
 
-	// Superseded means that a newer process has taken over the instance. The client waits for that
-	// process to go away before it registers again.
+	// Superseded means that a newer process has taken over the instance. The client registers the
+	// instance again once the newer process has deregistered it or stopped sending heartbeats.
 	Superseded State = "superseded"
 )
 

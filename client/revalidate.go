@@ -24,9 +24,9 @@ const (
 	maxRevalidateInterval = 10 * time.Second
 )
 
-// Revalidate starts a background check that the cached instances of a service are up to date. If
-// the check finds that the current registry node is unresponsive or lagging, the client fails over
-// to another node, usually within half a second.
+// Revalidate checks in the background whether the cached instances of a service are up to date. If
+// the current registry node turns out to be unresponsive or lagging, the client fails over to
+// another node, usually within half a second.
 //
 // If you connect to instances yourself, call Revalidate whenever a connection or a call fails. The
 // lb, mesh and grpcresolver packages do this automatically. [Client.Discover] also calls Revalidate

@@ -18,8 +18,8 @@ import (
 // consumer may miss intermediate snapshots, but always receives the latest one.
 //
 // The first snapshot normally reflects all of this client's earlier writes. If no node responds
-// within a second, Watch falls back to the cache. However, if the cache is missing one of those
-// writes, Watch tries every node first.
+// within a second, the first snapshot comes from the cache. If the cache does not yet reflect those
+// writes, Watch uses it only after trying every node.
 //
 // Watch may also yield the following errors, none of which ends the iteration:
 //

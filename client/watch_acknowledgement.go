@@ -54,11 +54,13 @@ func (c *Client) acknowledge(ctx context.Context) {
 	}
 }
 
-// DelayAcknowledgement makes a drain wait while your calls to the removed instance are still in
-// flight. Normally, a drain stops waiting for this client when the [Client.Watch] loop asks for the
-// next snapshot, which acknowledges the current one. Call DelayAcknowledgement inside the loop to
-// postpone that acknowledgement until you call the returned function. The loop can continue in the
-// meantime.
+// DelayAcknowledgement gives you time to finish in-flight calls to an instance that is shutting
+// down.
+//
+// A draining instance waits for its watchers to acknowledge that it was removed. By default, the
+// client acknowledges a snapshot as soon as your [Client.Watch] loop asks for the next one. If you
+// call DelayAcknowledgement inside the loop, the acknowledgement is postponed until you call the
+// returned function. The loop can keep running in the meantime.
 //
 // Call the returned function within a few seconds. Until then, the client cannot acknowledge later
 // changes to any service.

@@ -230,7 +230,7 @@ func (s *stream) handleEvent(raw api.Event) error {
 	s.cache.update(func() {
 		fits = s.cache.apply(w.Request, apiclient.Position{Known: true, Index: *raw.ID, Cluster: w.Cluster}, events)
 		if time.Duration(e.Age) > apiclient.MaxWatchAge {
-			s.cache.markStale(fmt.Errorf("%s has had no contact with a leader for %s", w.Node(), e.Age))
+			s.cache.markStale(fmt.Errorf("%s has not heard from a leader in %s", w.Node(), e.Age))
 		}
 	})
 	if !fits {

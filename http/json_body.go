@@ -90,7 +90,7 @@ func (w *response) readBody(r *nethttp.Request) ([]byte, error) {
 	case err != nil:
 		return nil, invalid("body", "read failed after %d bytes: %v", len(body), err)
 	case len(bytes.TrimSpace(body)) == 0:
-		return nil, invalid("body", "must be a JSON object, but is empty")
+		return nil, invalid("body", "is empty; it must be a JSON object")
 	case !utf8.Valid(body):
 		return nil, invalid("body", "must be valid UTF-8")
 	}

@@ -342,7 +342,7 @@ func TestAcknowledgingWatch(t *testing.T) {
 		n.call("POST", path+"?index=2", `{"index": 2}`).wantProblem(api.CodeInvalidRequest, "index")
 		n.call("POST", "/v1/watch/a%2Fb/ack", `{"index": 2}`).wantProblem(api.CodeWatchNotFound)
 		w.close()
-		acknowledge(2).wantProblem(api.CodeWatchNotFound, "resume")
+		acknowledge(2).wantProblem(api.CodeWatchNotFound)
 	})
 }
 

@@ -233,7 +233,7 @@ func (h *handler) decodeMaintenance(w *response, r *nethttp.Request) (registry.M
 	}
 	if body.Enabled == nil {
 		return registry.Maintenance{}, invalid("enabled",
-			"is required; true removes the instance from discovery and false restores it")
+			"is required: use true to enable maintenance or false to disable it")
 	}
 	return registry.Maintenance{Enabled: *body.Enabled, Reason: body.Reason}, nil
 }

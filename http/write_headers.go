@@ -32,7 +32,7 @@ func precondition(r *nethttp.Request) (operation.Precondition, error) {
 	case len(match) > 0:
 		index, ok := parseETag(match[0])
 		if !ok || len(match) > 1 {
-			return p, invalid(ifMatch, `must be one modify_index in double quotes, such as "42", not %q`,
+			return p, invalid(ifMatch, `must be a single modify_index value in double quotes, such as "42"; got %q`,
 				strings.Join(match, ", "))
 		}
 		p.Match = index

@@ -156,12 +156,14 @@ type Query struct {
 	Tag string
 
 	// Stream marks a long-lived call, such as a stream or a long poll. The balancer does not
-	// measure the latency of streams. It also ignores open streams when it compares the load of
-	// instances for an ordinary call.
+	// measure the latency of streams. When choosing an instance for a non-streaming call, the
+	// balancer does not count open streams as load.
 	Stream bool
 
-	// Dial is used together with Stream to mark an attempt to open a connection. The attempt does
-	// not count as successful until [Call.ResponseStarted] is called.
+	// Dial indicates that the call opens a connection, such as a TCP connection to a database. Set
+	// Stream as well. An ordinary stream counts as successful once it has been open for
+	// [MinResponseWait], but a dial stays pending until you report its outcome with
+	// [Call.ResponseStarted] or [Call.Done].
 	Dial bool
 
 	// Header holds the request headers and may be nil. Depending on the service's
@@ -235,9 +237,9 @@ func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 //   - [ErrClosed], if the balancer is closed.
 //   - The context's error, if ctx is done.
 //
-// Open circuit breakers alone can reject a retry, but not the first try of a call. A first try
-// fails with ErrOpen only when connections to every instance are timing out. In that situation, the
-// balancer allows one try at a time per instance and rejects the rest.
+// ErrOpen normally applies only to retries: the first attempt of a call is allowed even if every
+// circuit breaker is open. The exception is when connections to all instances are timing out. The
+// balancer then allows one attempt at a time per instance and rejects the rest with ErrOpen.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	c, err := s.balancer.candidatesOf(ctx, s.name)
 	if err != nil {

@@ -9,18 +9,17 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Result classifies a call by what it reveals about the health of the instance.
+// Result is the outcome of a call. The balancer uses it to judge the health of the instance.
 type Result int8
 
 // These are the possible results of a call.
 //
-// A timeout is not always the instance's fault: the caller's deadline may have been too short, or
-// the request may be slow on every instance. [TimedOut] and [Expired] therefore count as
-// [ServerError] if the instance responded to another call in the meantime, and as [Failure]
-// otherwise.
+// A timeout ([TimedOut] or [Expired]) normally counts as a [Failure]. However, if the instance
+// responded to other calls while this call was waiting, the timeout counts as a [ServerError]
+// instead. In that case the instance is still up, and the request may simply have needed more time.
 const (
-	// ByError is the zero value. It tells the balancer to classify [Outcome.Err] with the circuit
-	// breaker's classifier, which defaults to [breaker.Classify].
+	// ByError, the zero value, means that the result is derived from [Outcome.Err]. The balancer
+	// uses the same function as its circuit breakers, which is [breaker.Classify] by default.
 	ByError Result = iota
 	// Success means that the instance handled the call successfully.
 	Success
@@ -46,11 +45,11 @@ const (
 // isResponse reports whether only an instance that responds can cause the result.
 func (r Result) isResponse() bool { return r == Success || r == ServerError || r == Rejected }
 
-// MinResponseWait is the shortest deadline that gives an instance a fair chance to respond. If a
-// caller sets a shorter deadline and the call times out, the balancer does not blame the instance.
+// MinResponseWait is the minimum time that the balancer expects callers to wait for a response. If
+// a caller's deadline expires sooner, the timeout does not count against the instance.
 //
-// It is also the time after which a circuit breaker counts an open stream as a success, even if the
-// stream fails later.
+// Circuit breakers apply the same threshold to streams: a stream that stays open for
+// MinResponseWait counts as a success, even if it fails later.
 const MinResponseWait = time.Second
 
 // minConnectTime is how long a caller must have waited for a connection, so that giving up counts
@@ -63,8 +62,8 @@ type Outcome struct {
 	Result Result
 
 	// NoConnection indicates that the caller could not connect to the instance. The balancer
-	// detects this automatically if Err comes from a [net.Dialer]. An instance with an expired
-	// lease is taken out of rotation as soon as a connection fails.
+	// detects this automatically if Err comes from a [net.Dialer]. If the instance's lease has
+	// also expired, a single connection failure takes the instance out of rotation.
 	NoConnection bool
 }
 
@@ -125,12 +124,12 @@ func (c *Call) Instance() *registry.Instance { return c.endpoint.instance.Load()
 // result is shared and must not be modified.
 func (c *Call) Policy() *registry.Policy { return c.policy }
 
-// Pinned reports whether the request was pinned to a specific version of the service with the
-// header named in [registry.Policy.PinHeader].
+// Pinned reports whether the request chose a specific version of the service by setting a header.
+// The name of that header is configured in [registry.Policy.PinHeader].
 func (c *Call) Pinned() bool { return c.pinned }
 
-// OnCanary reports whether the call was routed to the canary of a rollout while a healthy baseline
-// instance was also available. It returns false for pinned calls.
+// OnCanary reports whether the call was routed to a canary, the new version in a rollout. It
+// returns false if the baseline had no healthy instance, or if the call was pinned to a version.
 func (c *Call) OnCanary() bool { return c.onCanary }
 
 // Connected records that the connection for the call has been established. Response latency is
@@ -141,8 +140,8 @@ func (c *Call) Connected() {
 	c.endpoint.reachability.markReachable()
 }
 
-// InstanceHasResponded reports whether the instance has responded to any call since this one began.
-// If it has, the instance is not hung, even if this call receives no response.
+// InstanceHasResponded reports whether the instance has responded to any call since c started. Use
+// it to distinguish one slow call from an instance that has stopped responding altogether.
 func (c *Call) InstanceHasResponded() bool {
 	c.endpoint.mu.Lock()
 	defer c.endpoint.mu.Unlock()
@@ -150,7 +149,7 @@ func (c *Call) InstanceHasResponded() bool {
 }
 
 // ResponseStarted records that the instance has begun to respond, for example by sending headers.
-// The balancer records o immediately, without waiting for the rest of the response, and stops
+// The balancer records the outcome o without waiting for the rest of the response, and stops
 // counting the call toward the instance's load. The caller must still call [Call.Done].
 //
 // If the caller skips ResponseStarted and passes [Failure] to Done, the balancer assumes that the
@@ -164,13 +163,13 @@ func (c *Call) ResponseStarted(o Outcome) {
 
 // Done finishes the call and records its outcome. Only the first call to Done has an effect.
 //
-// If [Call.ResponseStarted] was called, o describes only the rest of the response, and a failure
-// counts as [ServerError].
+// If [Call.ResponseStarted] was called, the outcome describes only the remainder of the response,
+// such as the body. A failure at that stage counts as [ServerError].
 //
-// A response is considered broken if it stalls, or if it is cut off within [MinResponseWait] of the
-// start of the call. After an instance has sent two broken responses, the balancer treats a
-// successful start as a ServerError too. This penalty ends when the instance completes a response
-// with [Success].
+// The balancer penalizes an instance that starts responses but does not finish them. A response is
+// unfinished if it stalls, or if it is cut off within [MinResponseWait] of the start of the call.
+// After two unfinished responses, a [Success] passed to ResponseStarted counts as a ServerError.
+// The penalty ends as soon as the instance finishes a response successfully.
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return

@@ -9,8 +9,9 @@
 //
 // # Guarantees
 //
-//   - The balancer applies each snapshot from its [Source] before it requests the next one. Once a
-//     snapshot is applied, the instances that it removed are no longer selected.
+//   - The balancer receives instances from its [Source] as a series of snapshots, and applies each
+//     snapshot before requesting the next. From then on, instances that are missing from the
+//     snapshot are no longer selected.
 //   - With [Local], a call observes every registry change that completed before the call began.
 //   - If the source fails, the balancer keeps using the last known instances. An empty snapshot is
 //     not a failure: it removes all instances.
@@ -24,9 +25,9 @@
 //     only if none of its instances accept connections.
 //   - Long-running calls, such as uploads and long polls, do not divert traffic from an instance
 //     that is still responding.
-//   - Open circuit breakers alone never cause a call to be rejected. Connections to all instances
-//     must also be timing out. Even then, the balancer lets one call at a time through to each
-//     instance to detect recovery.
+//   - Circuit breakers reject a call only if connections to all instances are timing out. Even
+//     then, each instance still receives one call at a time, so that the balancer can detect
+//     recovery.
 //   - The balancer releases its state for a service that is no longer being called.
 //
 // This package does not send or retry calls itself. The client/mesh and client/grpcresolver

@@ -8,18 +8,21 @@ import (
 // Ejection configures outlier detection. The zero value of each field selects its default.
 type Ejection struct {
 	// ConsecutiveFailures is the number of consecutive failures after which an instance is ejected.
-	// No instance is ejected if at least half of the calls to the other instances also failed in
-	// the last 20 seconds. The default is 5; a negative value disables ejection.
+	// The default is 5; a negative value disables ejection.
+	//
+	// An instance is not ejected if the rest of the service is failing too, meaning that at least
+	// half of the calls to the other instances failed in the last 20 seconds.
 	ConsecutiveFailures int
 
-	// Time and Interval control how long an ejection lasts. The first ejection of an instance lasts
-	// for Time, the second for twice as long, the third for three times as long, and so on, up to 5
-	// minutes. Each Interval that the instance spends back in rotation undoes one of these
-	// increases. Time defaults to 30 seconds, and Interval defaults to 10 seconds.
+	// Time and Interval control how long an ejection lasts. The duration is Time multiplied by the
+	// instance's ejection count, up to a maximum of 5 minutes. The count increases by one with each
+	// ejection. While the instance is in rotation, the count decreases by one every Interval.
+	// Time defaults to 30 seconds, and Interval defaults to 10 seconds.
 	Time, Interval time.Duration
 
-	// MaxShare is the maximum fraction of healthy instances that can be ejected at once. One
-	// instance can always be ejected, unless it is the only one left. The default is 0.1.
+	// MaxShare is the maximum fraction of healthy instances that can be ejected at once. The
+	// default is 0.1. The limit always allows at least one ejection, but the last remaining
+	// instance is never ejected.
 	MaxShare float64
 }
 

@@ -19,10 +19,9 @@ import (
 // it is the only reason for which a call is rejected, or goes to another version than its own; see
 // [reachability.acquireDialSlot].
 
-// LastResort reports whether the instance was selected only because no better one was available:
-// every instance is unreachable or has an open or half-open circuit breaker. To avoid adding load
-// to a degraded service, the caller should not hedge such a call, or retry it once the request has
-// been sent.
+// LastResort reports whether the instance was selected as a last resort. This happens when every
+// instance is unreachable or has an open or half-open circuit breaker. To avoid adding load to a
+// degraded service, do not hedge such a call, and retry it only if the request was never sent.
 func (c *Call) LastResort() bool { return c.lastResort }
 
 func (e *endpoint) isReachable() bool { return e.reachability.state.Load() == reachable }

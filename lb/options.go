@@ -51,10 +51,11 @@ func WithBreaker(c breaker.Config) Option { return func(o *options) { o.breaker 
 // held, but a slow callback delays ejections and other background work for that service.
 func WithOnChange(f func(Event)) Option { return func(o *options) { o.onChange = f } }
 
-// WithOnInstances sets a callback for callers that maintain their own connections. The callback
-// receives a service's instances just before the balancer starts using them. The list may include
-// instances that will not receive traffic, such as unhealthy ones. When the service becomes idle or
-// the balancer is closed, the callback is called with inUse set to false.
+// WithOnInstances sets a callback that receives a service's instances just before the balancer
+// starts using them. It is useful if you manage your own connections to the instances.
+//
+// The list may include instances that will not receive traffic, such as unhealthy ones. When the
+// service becomes idle or the balancer is closed, the callback is called with inUse set to false.
 //
 // The callback must not block, modify the instances, or call the balancer.
 func WithOnInstances(f func(service string, instances []registry.Instance, inUse bool)) Option {

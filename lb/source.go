@@ -20,14 +20,14 @@ type Source interface {
 	// until ctx is done. Snapshots include unhealthy instances. An error does not end the watch; it
 	// means that the last snapshot may be stale.
 	//
-	// The consumer must apply each snapshot before continuing the loop, because continuing
-	// acknowledges the snapshot. An acknowledgement tells the registry that the consumer has
-	// stopped using any removed instances.
+	// Advancing the iterator acknowledges the previous snapshot. This tells the registry that the
+	// caller has stopped using any removed instances, so apply each snapshot before reading the
+	// next one.
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 
-	// DelayAcknowledgement postpones acknowledging the service's latest snapshot until the returned
-	// function is called. Use it to make a drain wait for calls that are still in flight to a
-	// removed instance.
+	// DelayAcknowledgement makes a draining instance wait for this client's in-flight calls. A drain
+	// completes when clients acknowledge that they have seen the instance's removal. This method
+	// holds back the acknowledgment of the service's latest snapshot until acknowledge is called.
 	DelayAcknowledgement(service string) (acknowledge func())
 
 	// CacheError returns an error that explains why the cached instances of a service may be stale,
@@ -42,22 +42,22 @@ type Source interface {
 	// result as opaque; its methods are not a stable API.
 	Identity() *mtls.Identity
 
-	// CallCounter returns the counter for the call statistics that the client reports to the
-	// registry, or nil if reporting is disabled. Treat the result as opaque; its methods are not a
-	// stable API.
+	// CallCounter returns the counter that collects call statistics for the registry. It returns
+	// nil if reporting is disabled. Treat the result as opaque; its methods are not a stable API.
 	CallCounter() *traffic.Counter
 
 	// Logger returns the logger for warnings about the instances.
 	Logger() *slog.Logger
 }
 
-// AddCacheError annotates err, the error from a failed call, with the result of
-// [Source.CacheError], if any. This can reveal the root cause. For example, an expired token can
-// stop the cache from updating, so that calls go to a removed instance and fail with only
-// "connection refused".
+// AddCacheError adds context to the error from a failed call. If the source cannot update its
+// cached instances, AddCacheError appends the reason (see [Source.CacheError]) to err. Otherwise,
+// or if source is nil, it returns err unchanged.
 //
-// Because the source may not know yet that its cache is stale, AddCacheError also calls
-// [Source.Revalidate]. If source is nil, err is returned unchanged.
+// A stale cache is often the root cause. For example, if the client's token expires, the cache
+// stops updating, and calls to an instance that no longer exists fail with "connection refused".
+//
+// AddCacheError also calls [Source.Revalidate], in case the source has not noticed the problem yet.
 func AddCacheError(err error, source Source, service string) error {
 	if source == nil {
 		return err

@@ -45,8 +45,8 @@ func (n *Node) updateWatch(ctx context.Context, caller Caller, watchID string, u
 	update.ID, raftID, _ = strings.Cut(watchID, watchIDSeparator)
 	_, err := callWatch.Send(ctx, n.relayTo(raftID, relayTimeout), update)
 	if errors.Is(err, fault.ErrNodeNotFound) {
-		return fmt.Errorf("%w: the watch ID does not refer to a node in this cluster; "+
-			"resume the watch and use the new ID",
+		return fmt.Errorf("%w: the node that issued this watch ID is not in the cluster; "+
+			"reconnect the watch to get a new ID",
 			api.ErrWatchNotFound)
 	}
 	return n.refuse(caller, err)

@@ -90,8 +90,8 @@ func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.
 		return nil, fmt.Errorf("%w; note that this node has no leader and may not know about recently created tokens",
 			errUnknownToken)
 	default:
-		return nil, fmt.Errorf("this node does not recognize the token and could not check "+
-			"whether it was created recently: %w", err)
+		return nil, fmt.Errorf("this node does not recognize the token and could not "+
+			"catch up with the leader to check for new tokens: %w", err)
 	}
 }
 

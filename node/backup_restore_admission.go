@@ -35,7 +35,8 @@ func (n *Node) Backup(ctx context.Context, caller Caller, c Consistency) (_ fsm.
 	noQuorum := errors.Is(err, fault.ErrNoLeader) || errors.Is(err, fault.ErrTimeout)
 	staleWouldWork := c.Linearizable && n.Applied() > 0
 	if noQuorum && staleWouldWork {
-		const advice = "set the stale parameter to back up this node's local state, which may be missing recent writes"
+		const advice = "to back up this node's local state instead, set the \"stale\" parameter " +
+			"(recent writes may be missing)"
 		err = fmt.Errorf("%w; %s", err, advice)
 	}
 	if err != nil {

@@ -149,7 +149,7 @@ func (s *services) keepCached(ctx context.Context, service string, log *slog.Log
 			log.ErrorContext(ctx, "token is not allowed to read the listener's target service",
 				"service", service, "hint", advice, "error", err)
 		case isFirst && isEmpty:
-			log.WarnContext(ctx, "listener's target service has no instances yet",
+			log.WarnContext(ctx, "listener forwards to a service that has no instances yet",
 				"service", service, "hint", advice)
 		}
 		isFirst = false

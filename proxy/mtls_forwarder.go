@@ -125,7 +125,8 @@ func (f *Forwarder) followApplication(ctx context.Context) {
 		l, err := f.listen(ctx)
 		for err != nil {
 			f.log.ErrorContext(ctx, "failed to listen on instance port", "error", err,
-				"forward", f.config.Application, "hint", "the application must listen only on the forward address")
+				"forward", f.config.Application,
+				"hint", "the application must listen only on the address that connections are forwarded to")
 			if !concurrent.Sleep(ctx, time.Second) {
 				return
 			}

@@ -59,7 +59,7 @@ func (g *addressGuard) refresh(ctx context.Context) time.Duration {
 	defer g.mu.Unlock()
 	switch {
 	case err != nil:
-		g.loopbackErr = fmt.Errorf("%w: a loopback address requires a cluster that also listens on loopback; "+
+		g.loopbackErr = fmt.Errorf("%w: loopback addresses are allowed only if the cluster listens on loopback; "+
 			"failed to check the cluster's address: %w", errProhibited, err)
 	case nodesAreOnLoopback:
 		g.loopbackErr = nil

@@ -98,8 +98,8 @@ func checkOtherHost(r *http.Request, host string) error {
 			errNoService, host)
 	case !hasHostInRequestLine:
 		return fmt.Errorf("%w: %q is an external host; "+
-			"set http_proxy to reach external hosts, "+
-			"or use an ingress port for inbound traffic", errNoService, host)
+			"for outbound traffic, set http_proxy; "+
+			"for inbound traffic, use an ingress port", errNoService, host)
 	default:
 		return nil
 	}

@@ -42,7 +42,7 @@ func Prepare(owner string, i registry.Instance) (registry.Instance, error) {
 	i.Metadata[OwnerKey] = owner
 	i.RegistrationID = Hash(owner)
 	if i.Service == registry.HostService {
-		return i, &registry.InvalidError{Field: "service", Reason: "is reserved for Consul API host records"}
+		return i, &registry.InvalidError{Field: "service", Reason: "is reserved for the Consul API"}
 	}
 	return i, i.Validate()
 }

@@ -348,7 +348,7 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 		if lost > 0 && !l.comparisonIsDue() {
 			l.log.Warn("instances were deregistered or replaced by another client",
 				"owner", owner.Name, "instances", lost,
-				"hint", "syncs with different sources must have different names")
+				"hint", "if 'muster sync' runs for several sources, give each sync a unique name")
 			l.compareAfter(0)
 		}
 	}

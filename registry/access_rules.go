@@ -14,7 +14,7 @@ const (
 	maxAllowedBytes = 4 << 10 // of all names together
 )
 
-// Access holds the rules that determine which callers may call a service. The service's mTLS
+// Access holds the rules that determine who is allowed to call a service. The service's mTLS
 // listeners apply the rules; see docs/guides/mutual-tls.md. A nil *Access is equivalent to the zero
 // value, which contains no rules.
 type Access struct {
@@ -52,8 +52,8 @@ func (a *Access) IsEmpty() bool {
 // Enforced reports whether a is non-nil and Enforce is set.
 func (a *Access) Enforced() bool { return a != nil && a.Enforce }
 
-// Refuses reports whether listeners reject a caller with the given identity. They do so if the
-// rules are enforced and the identity is not allowed.
+// Refuses reports whether the access rules deny a caller with the given identity. It returns true
+// only if the rules are enforced and do not allow that identity.
 func (a *Access) Refuses(identity string) bool { return a.Enforced() && !a.Allows(identity) }
 
 // String returns a summary such as "enforced: billing*, shop", or "" if there are no rules. The
@@ -77,12 +77,11 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable returns a service's instances as they should be presented to callers. It never modifies
-// its argument.
+// Callable applies the access rules to a list of instances, without modifying the original slice.
 //
-// While access rules are enforced, callers can use only instances that have an mTLS identity. In
-// that case, Callable returns a copy of the slice with all other instances marked as in
-// maintenance. Otherwise, it returns the slice unchanged.
+// If the rules are enforced, callers must connect over mTLS, so they cannot use an instance that
+// has no certificate. Callable then returns a copy in which such instances are in maintenance mode.
+// If the rules are not enforced, Callable returns the original slice.
 func (a *Access) Callable(instances []Instance) []Instance {
 	if !a.Enforced() {
 		return instances

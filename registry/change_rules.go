@@ -6,12 +6,12 @@ import (
 	"slices"
 )
 
-// Revision holds the index and time of a change, and provides the methods that apply the change to
-// an instance. [Registry] and the Muster server share these methods so that they behave
-// identically. Applications do not normally need this type.
+// Revision identifies a change to the registry by its index and time. Its methods implement the
+// rules for updating an instance. Both [Registry] and the Muster server use these methods.
+// Applications do not normally need this type.
 //
-// The methods take the current instance as the argument old and return an updated copy. If nothing
-// changed, they return old itself. They never modify old, and they do not validate their arguments.
+// The methods take the current instance and return an updated copy, or the original if nothing
+// changed. They never modify the original, and they do not validate their arguments.
 // [Instance.ModifyIndex] advances only if watchers need to be notified of the change.
 type Revision struct {
 	Index uint64
@@ -29,9 +29,9 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 // ReportHealth applies a health report as described in [Registry.ReportHealth]. It returns
 // [ErrCheckNotFound] if the named check does not exist.
 //
-// If check is not empty, ReportHealth also restarts that check's TTL. Otherwise, it records who
-// sent the report: the by argument is the sender's registration ID and is stored in
-// [Instance.ReportedBy].
+// If check names a health check, the report applies to that check and restarts its TTL. If check is
+// empty, the report applies to the instance itself, and the sender's registration ID (the "by"
+// argument) is stored in [Instance.ReportedBy].
 func (r Revision) ReportHealth(old *Instance, check string, report Report, by string) (*Instance, error) {
 	if check != "" {
 		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
@@ -100,8 +100,8 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	return &next
 }
 
-// SetExpired marks the instance's lease as expired if expired is true, and starts a new lease
-// otherwise. Watchers are notified only if [Instance.Expired] changes.
+// SetExpired returns the instance with its lease either expired (true) or restarted (false). It
+// does not modify old. Watchers are notified only if [Instance.Expired] changes.
 func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	alreadyExpired := old.Expired && expired
 	if old.Lease == nil || alreadyExpired {
@@ -118,8 +118,9 @@ func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	return &next
 }
 
-// MarkModified updates the ModifyIndex, status and timestamps of next so that watchers see it as
-// changed. The old argument is the previous version of the instance, or nil if the instance is new.
+// MarkModified marks an instance as changed, so that watchers are notified. It takes the previous
+// version (old) and the new version (next), and updates the new version's ModifyIndex, status and
+// timestamps. For a newly created instance, old is nil.
 func (r Revision) MarkModified(old, next *Instance) {
 	next.ModifyIndex = r.Index
 	next.updateStatus()

@@ -26,7 +26,7 @@ func CheckTypes() []CheckType { return []CheckType{CheckHTTP, CheckTCP, CheckGRP
 // applies, for example after an unexpected response or when a client reported the status.
 type CheckReason string
 
-// These are the reasons that a check result can carry.
+// These are the predefined reasons why a check is not healthy.
 const (
 	ReasonRefused         CheckReason = "refused"          // the connection was refused
 	ReasonTimeout         CheckReason = "timeout"          // the check timed out, or the instance is unreachable
@@ -41,7 +41,7 @@ func (r CheckReason) Validate() error {
 	case "", ReasonRefused, ReasonTimeout, ReasonPartlyReachable, ReasonTTLExpired, ReasonDamped:
 		return nil
 	default:
-		return invalid("reason", "unknown check result reason %.100q", r)
+		return invalid("reason", "%.100q is not a known reason for an unhealthy check", r)
 	}
 }
 
@@ -110,18 +110,19 @@ type Check struct {
 	// discoverable again. It is zero unless Reason is [ReasonDamped].
 	HoldTime Duration `json:"hold_time,omitempty" bexpr:"-"`
 
-	// Preserved is true if the check gets no response, but self-preservation is holding its status
-	// at [Warning]. Self-preservation is a safeguard against network problems: when too many
-	// instances of a service stop responding at once, they all stay in discovery.
+	// Preserved reports whether a failure of this check is being suppressed. When too many
+	// instances of a service stop responding at once, Muster suspects a network problem and keeps
+	// them in discovery. This safeguard is called self-preservation. While it applies, the check
+	// has the status [Warning].
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
 
 	// ChangedAt is the time at which Status or Preserved last changed. Initially, it is the time at
 	// which the check was created.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex identifies the current TTL or DeregisterAfter timer, so that the server can ignore
-	// earlier timers. Its value is the log index at which the timer was started, or zero if the
-	// check has neither setting.
+	// LeaseIndex is the log index at which the check's TTL or DeregisterAfter timer was last
+	// started. The server uses the index to recognize and ignore outdated timers. LeaseIndex is
+	// zero if neither TTL nor DeregisterAfter is set.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
@@ -135,22 +136,23 @@ func (c Check) IsProbe() bool { return c.Type != CheckTTL }
 // Consul's catalog has such checks.
 func (c *Check) isStatic() bool { return c.Type == CheckTTL && c.TTL == 0 }
 
-// AwaitsReport reports whether the check's TTL timer is running.
+// AwaitsReport reports whether the check will expire unless a client updates its status in time.
+// This is true if the check has a TTL and is not already unhealthy.
 func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy }
 
 // AwaitsDeregistration reports whether the check's DeregisterAfter timer is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// Warns reports whether the check's status is [Warning] because of a problem with the instance
-// itself. It returns false if the likely cause is the network, that is, if [Check.Preserved] is set
-// or only some nodes can reach the instance.
+// Warns reports whether the check has status [Warning], excluding warnings that are probably caused
+// by the network. A warning is attributed to the network if [Check.Preserved] is set or if only
+// some nodes can reach the instance.
 func (c *Check) Warns() bool {
 	aboutNetwork := c.Preserved || c.Reason == ReasonPartlyReachable
 	return c.Status == Warning && !aboutNetwork
 }
 
-// Explanation returns a human-readable description of the latest result, combining Output with the
-// other result fields. The wording may change and should not be parsed.
+// Explanation returns a human-readable description of the check's latest result. It is based on
+// Output and fields such as Reason. The wording may change and should not be parsed.
 func (c *Check) Explanation() string {
 	switch {
 	case c.Preserved:

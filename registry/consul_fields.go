@@ -51,9 +51,9 @@ type Consul struct {
 type ConsulCheck struct {
 	Name, Notes string
 
-	// Address overrides the address that the check connects to. It is set only when the check
-	// targets the instance's host (the Consul node) and the host's address differs from the
-	// instance's.
+	// Address, if set, is the address that the check connects to instead of the instance's address.
+	// It is used for checks that target the Consul node, when the node and the instance have
+	// different addresses.
 	Address string
 
 	// Details holds JSON-encoded fields that the server returns but does not interpret.

@@ -126,9 +126,9 @@ func (r *Registry) Deregister(service, id string) error {
 	})
 }
 
-// ReportHealth records the health of an instance or, if check is not empty, the result of the named
-// check. Watchers are not notified if only the output changes. Errors match [ErrInstanceNotFound],
-// [ErrCheckNotFound] or [ErrInvalid].
+// ReportHealth sets the status of the named health check. If check is empty, it sets the status of
+// the instance itself. Watchers are not notified if only the report's Output changes. Errors match
+// [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
 //
 // Reporting an instance as unhealthy or unknown excludes it from discovery, even if its checks
 // pass. It stays excluded until it is reported as healthy again. By contrast, a status reported for
@@ -153,12 +153,12 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 	})
 }
 
-// ReportDefaultCheck records the result of a default health check in [Instance.Reported]. The
-// health package runs a default check on instances that have no checks of their own. Errors match
-// [ErrInstanceNotFound] or [ErrInvalid].
+// ReportDefaultCheck updates [Instance.Reported] with the result of a default health check. A
+// default check is the one that the health package runs when an instance defines no checks. Errors
+// match [ErrInstanceNotFound] or [ErrInvalid].
 //
-// A status set with [Registry.ReportHealth] normally takes precedence, and the result is ignored.
-// The one exception is that a failing check overrides a healthy status.
+// If the status was set manually with [Registry.ReportHealth], a default check can only change it
+// from healthy to failing. Any other result is ignored.
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()
@@ -185,9 +185,9 @@ func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 // SetMaintenance enables or disables maintenance for an instance. An instance in maintenance stays
 // registered but is excluded from discovery. Errors match [ErrInstanceNotFound] or [ErrInvalid].
 //
-// Maintenance survives deregistration: an instance that registers again within
-// [MaintenanceRetention] is still in maintenance. To prevent this, disable maintenance, which is
-// possible even while the instance is deregistered.
+// If an instance is deregistered during maintenance and registers again within
+// [MaintenanceRetention], it is still in maintenance. You can disable maintenance even while the
+// instance is deregistered.
 func (r *Registry) SetMaintenance(service, id string, m Maintenance) error {
 	service = FoldName(service)
 	if err := ValidateNames(service, id); err != nil {

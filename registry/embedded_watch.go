@@ -13,14 +13,15 @@ type Snapshot struct {
 	Service string // the service name, in lowercase
 
 	// Index is the registry index of the service's most recent change. It never decreases during a
-	// watch. If the service was removed during the watch, Index is at least the index of the
-	// removal. If the service has not existed since the watch began, Index is zero.
+	// watch, and it is zero until the watch first sees the service. If the service is later removed,
+	// Index advances to at least the index of the removal.
 	Index uint64
 
 	Instances []Instance // all instances regardless of status, sorted by ID
 
-	// Policy is the service's policy, or nil if there is none. A [Registry] also omits the policy
-	// while the service has no instances. The policy is shared and must not be modified.
+	// Policy is the service's policy, or nil if there is none. In snapshots from an in-memory
+	// [Registry], it is also nil while the service has no instances. The policy is shared and must
+	// not be modified.
 	Policy *Policy
 
 	// Next signals the next change to the service. A load balancer can use it to detect that this
@@ -29,7 +30,7 @@ type Snapshot struct {
 	Next *Change `json:"-"`
 }
 
-// Change is a signal that fires once, when a [Registry] next changes. It is safe for concurrent
+// Change is a one-time notification of the next change to a [Registry]. It is safe for concurrent
 // use.
 type Change struct {
 	happened atomic.Bool   // A load is several times faster than a test of the channel.
@@ -43,16 +44,16 @@ func (c *Change) announce() {
 	close(c.done)
 }
 
-// Occurred reports whether the change has occurred. It is guaranteed to be true by the time the
-// method that made the change returns. If c is nil, Occurred returns false.
+// Occurred reports whether the change has occurred. A [Registry] signals each change synchronously,
+// so Occurred returns true as soon as the write has returned. If c is nil, Occurred returns false.
 func (c *Change) Occurred() bool { return c != nil && c.happened.Load() }
 
 // Done returns a channel that is closed when the change occurs.
 func (c *Change) Done() <-chan struct{} { return c.done }
 
-// Snapshot returns the current state of a service, along with a [Change] that fires the next time
-// the service changes in a way that is visible to watchers. If the service does not exist, the
-// snapshot is empty and the Change fires as soon as any service is added.
+// Snapshot returns the current state of a service and a [Change] for awaiting the next update. The
+// Change fires only for updates that watchers can see. If the service does not exist, the snapshot
+// is empty and the Change fires as soon as any service is added.
 func (r *Registry) Snapshot(service string) (snapshot Snapshot, next *Change) {
 	return r.services.Load().snapshot(service)
 }

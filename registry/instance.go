@@ -46,32 +46,34 @@ type Instance struct {
 	// [Instance.DisplayService].
 	DisplayName string `json:"display_name,omitempty" bexpr:"-"`
 
-	// RegistrationID is an optional random string that identifies the process that registered the
-	// instance. Registering with a new ID supersedes the previous process, whose operations then
-	// fail with [ErrSuperseded]. The Go SDK sets it automatically.
+	// RegistrationID identifies the process that registered the instance. It is an optional random
+	// string, which the Go SDK generates automatically. Another process can take over the instance
+	// by registering it with a different RegistrationID. Operations that use the old value then fail
+	// with [ErrSuperseded].
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
 
-	// Status is the overall health of the instance. It combines the Reported field, the lease, the
-	// health checks and the host's health, and the worst status wins. From best to worst, the
-	// statuses are healthy, unknown and unhealthy.
+	// Status is the overall health of the instance. It is the worst status among the Reported
+	// field, the lease, the health checks and the instance's host. From best to worst, the statuses
+	// are healthy, unknown and unhealthy.
 	Status      Status      `json:"status" bexpr:"status"`
 	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease expired and has not been renewed
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the latest instance-level health report
 	Maintenance Maintenance `json:"maintenance" bexpr:"maintenance"`
 
-	// FailingHostCheck is the name of the host-level check that is making the instance unhealthy,
-	// truncated to 64 bytes. Only hosts registered through Consul's API have checks.
+	// FailingHostCheck is set if the instance is unhealthy because a health check on its host is
+	// failing. It holds the name of that check, truncated to 64 bytes. Host checks can be registered
+	// only through the Consul-compatible API.
 	FailingHostCheck string `json:"failing_host_check,omitempty" bexpr:"failing_host_check"`
 
 	// StatusSince is the time of the last change to Status. Entering or leaving maintenance also
 	// counts as a change. For a new instance, StatusSince is the creation time.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
 
-	// These fields are log indexes:
+	// These fields are indexes in the registry's log of writes:
 	//
-	//   - CreateIndex records when the instance was first registered.
-	//   - ModifyIndex records the last change that was visible to watchers.
-	//   - Incarnation records the last registration that changed the instance.
+	//   - CreateIndex is the index of the instance's first registration.
+	//   - ModifyIndex is the index of the last change that was visible to watchers.
+	//   - Incarnation is the index of the last registration that changed the instance.
 	CreateIndex uint64 `json:"create_index" bexpr:"create_index"`
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"`
 	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`
@@ -86,13 +88,12 @@ type Instance struct {
 
 	// MaintenanceBy identifies the client that put the instance into maintenance.
 	//
-	// Servers use this field to share storage fairly between clients. A server keeps a maintenance
-	// record after an instance is deregistered, but space for these records is limited. When space
-	// runs out, the client with the most records loses one.
+	// The server keeps a limited number of maintenance records for deregistered instances. When
+	// space runs out, it uses this field to evict a record from the client that has the most.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
-	// Superseded lists the registration IDs that this instance had before the current one, newest
-	// first. Only the last few are kept.
+	// Superseded lists this instance's previous registration IDs, newest first. Only the most recent
+	// few are kept.
 	Superseded []string `json:"-" bexpr:"-"`
 
 	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API

@@ -26,9 +26,9 @@ type Policy struct {
 	// exclusive.
 	Split Split `json:"split,omitempty"`
 
-	// AutoRollout is the duration of each automatic rollout, from 10 seconds to 24 hours. Setting
-	// it enables automatic rollouts, and a pointer to zero disables them. When you update a policy,
-	// nil keeps the current setting.
+	// AutoRollout enables automatic rollouts and sets how long each one takes, from 10 seconds to
+	// 24 hours. A zero duration disables automatic rollouts. If AutoRollout is nil in a policy
+	// update, the current setting is kept.
 	AutoRollout *Duration `json:"auto_rollout,omitempty"`
 
 	Sticky Sticky `json:"sticky,omitzero"`
@@ -75,9 +75,9 @@ func (p *Policy) KnownRollouts() Rollouts {
 	return p.Rollouts
 }
 
-// EffectiveSplit returns the traffic split that a caller should apply, given the healthy instances
-// it knows about. This is p.Split if it is not empty, and the result of [Rollouts.Split] otherwise.
-// It is safe to call on a nil Policy. The result must not be modified.
+// EffectiveSplit returns the traffic split to apply to the given healthy instances. If p.Split is
+// not empty, it takes precedence. Otherwise, the split is computed by [Rollouts.Split].
+// EffectiveSplit is safe to call on a nil Policy. The result must not be modified.
 func (p *Policy) EffectiveSplit(healthy iter.Seq[*Instance]) Split {
 	if p != nil && len(p.Split) > 0 {
 		return p.Split
@@ -112,9 +112,9 @@ type Route struct {
 // RouteFor returns the effective settings for a path. It selects the route with the longest
 // matching prefix, if any. The returned Timeout is never nil; a value of zero means no timeout.
 //
-// Fields that the route does not set are inherited from the policy. The exception is TryTimeout,
-// which is not inherited if the route lengthens or disables Timeout. Otherwise, the policy's
-// TryTimeout would cut off the slow calls that the route is meant to allow.
+// A route inherits its unset fields from the policy, with one exception: a route that increases or
+// disables Timeout does not inherit TryTimeout. Such a route is meant to allow slow calls, and the
+// policy's TryTimeout would cut them off.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {
@@ -143,11 +143,11 @@ func (r Route) extendsTimeout(ofPolicy Duration) bool {
 // instances by this value.
 func (i *Instance) Version() string { return i.Metadata["version"] }
 
-// Split maps versions to their share of traffic, as a percentage in increments of 0.01. The
-// remaining traffic is shared by the instances of all unlisted versions.
+// Split maps each version to the percentage of traffic that it receives. Percentages may have up to
+// two decimal places. Any remaining traffic goes to instances whose version is not in the map.
 type Split map[string]float64
 
-// UnlistedShare returns the percentage of traffic that remains for unlisted versions.
+// UnlistedShare returns the percentage of traffic left for versions that are not in the split.
 func (s Split) UnlistedShare() float64 {
 	hundredths := 10_000.0 // Whole numbers add up without rounding errors.
 	for _, share := range s {
@@ -156,7 +156,7 @@ func (s Split) UnlistedShare() float64 {
 	return hundredths / 100
 }
 
-// Lists reports whether version has an entry in the split, even if its share is zero.
+// Lists reports whether the split contains the given version, even with a share of zero.
 func (s Split) Lists(version string) bool {
 	_, listed := s[version]
 	return listed
@@ -227,9 +227,8 @@ func (p *Policy) document() string {
 	return string(encoded)
 }
 
-// SetPolicy applies a policy update and returns the resulting policy. Pass the current policy as
-// old, or nil if there is none. Pass the requested policy, normalized, as next. If the update
-// changes nothing, SetPolicy returns old.
+// SetPolicy returns the policy that results from updating old to next. The old policy is nil if the
+// service has none, and next must already be normalized. If nothing changes, SetPolicy returns old.
 func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	next.Access = cmp.Or(next.Access, old.AccessRules())
 	if next.Access.IsEmpty() {

@@ -11,9 +11,9 @@ import (
 // successor with its next heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether another process has taken over the instance from the process with the
-// given registration ID. This is the case if registrationID and i.RegistrationID are both non-empty
-// and differ.
+// Supersedes reports whether i replaces the registration with the given ID, meaning that another
+// process has taken over the instance. It returns true if registrationID differs from
+// i.RegistrationID and neither is empty.
 func (i *Instance) Supersedes(registrationID string) bool {
 	if registrationID == "" || i.RegistrationID == "" {
 		return false
@@ -21,8 +21,9 @@ func (i *Instance) Supersedes(registrationID string) bool {
 	return registrationID != i.RegistrationID
 }
 
-// CheckRegistrationID returns an error that matches [ErrSuperseded] if [Instance.Supersedes]
-// reports true for registrationID. The error message includes the address of the newer process.
+// CheckRegistrationID verifies that the process with the given registration ID still owns the
+// instance. If another process has taken over (see [Instance.Supersedes]), the returned error
+// matches [ErrSuperseded] and includes the new owner's address.
 func (i *Instance) CheckRegistrationID(registrationID string) error {
 	if i.Supersedes(registrationID) {
 		return superseded(i)

@@ -4,14 +4,16 @@ import (
 	"slices"
 )
 
-// Register returns the instance that results from registering i; see [Registry.Register] for the
-// rules. The instance i must be normalized. Pass the currently registered instance as old, or nil
-// if there is none. Register returns [ErrSuperseded] if a newer process has already taken over the
-// instance.
+// Register applies the registration i and returns the resulting instance. It follows the same rules
+// as [Registry.Register]. The caller must normalize i first. The old argument is the currently
+// registered instance, or nil if there is none. Register returns [ErrSuperseded] if a newer process
+// has already taken over the instance.
 //
-// Every registration starts a new lease and restarts the TTLs of the instance's checks. If the
-// previous lease had expired, the latest report and the check results are discarded. When a new
-// process takes over the instance, any health report sent by the previous process is discarded too.
+// Every registration starts a new lease and restarts the TTLs of the instance's checks. Earlier
+// health information is discarded in these cases, among others:
+//
+//   - If the old lease has expired, the health report and the check results are discarded.
+//   - If a new process takes over the instance, the old process's health report is discarded.
 func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err

@@ -40,7 +40,8 @@ const (
 	// step of its rollout.
 	FirstStepCap = 5
 
-	// RolloutGracePeriod is how long a rollout continues while the canary or the baseline is down.
+	// RolloutGracePeriod is how long the canary or the baseline may be down before the rollout is
+	// ended early.
 	RolloutGracePeriod = 30 * time.Second
 
 	fullShare = 100 // in percent
@@ -68,10 +69,12 @@ type RolloutDetails struct {
 	Reason    RolloutReason `json:"reason,omitzero"` // the reason for the verdict
 }
 
-// Share returns the percentage of traffic that the canary should receive, in increments of 0.01.
-// The arguments are the total weights of the healthy canary and baseline instances. The share is
-// proportional to the canary's weight and is limited by Cap. If only the canary has healthy
-// instances, it receives all traffic.
+// Share returns the percentage of traffic that the canary should receive, rounded down to two
+// decimal places. The arguments are the total weight of the healthy canary instances and the total
+// weight of the healthy baseline instances.
+//
+// The result is the canary's percentage of the combined weight, up to Cap. If only the canary has
+// healthy instances, the result is 100 regardless of Cap.
 func (r *Rollout) Share(canaryWeight, baselineWeight int) float64 {
 	switch {
 	case canaryWeight == 0:
@@ -83,8 +86,8 @@ func (r *Rollout) Share(canaryWeight, baselineWeight int) float64 {
 	return min(hundredths/100, cmp.Or(r.Cap, fullShare))
 }
 
-// Rollouts holds one record for each known version of a service, ordered by when the rollout
-// started. Only the last rollout can be running. A version without a record is considered new.
+// Rollouts lists the rollouts of a service, oldest first, with one entry per version. Only the last
+// entry can still be in progress. A version that is not in the list is considered new.
 type Rollouts []Rollout
 
 // Find returns the record for version, or nil if there is none. The returned pointer refers to an
@@ -138,9 +141,10 @@ func (rs Rollouts) InBaseline(version string) bool {
 	return ValidateVersion(version) != nil
 }
 
-// Split computes the traffic split between the given healthy instances. The result assigns a share
-// to the canary and 0% to each rejected version; the remaining traffic goes to the baseline. The
-// result is empty if all instances belong to the baseline.
+// Split computes how to divide traffic between versions, given a service's healthy instances. The
+// result lists the canary with its share, and each rejected version with 0%. Baseline versions are
+// not listed and receive the remaining traffic. If all instances run a baseline version, the result
+// is empty.
 func (rs Rollouts) Split(healthy iter.Seq[*Instance]) Split {
 	if len(rs) == 0 {
 		return nil

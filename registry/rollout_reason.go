@@ -29,9 +29,8 @@ type RolloutStats struct {
 	// fail at the same time count as one crash.
 	Crashes uint64 `json:"crashes"`
 
-	// Median and P90 are the 50th and 90th percentiles of call latency. Calls that returned an
-	// error or were made during warm-up are excluded. Both fields are zero if there are no other
-	// calls.
+	// Median and P90 are the 50th and 90th percentiles of call latency. They exclude failed calls
+	// and calls made during warm-up. Both fields are zero if no calls were measured.
 	Median Duration `json:"median"`
 	P90    Duration `json:"p90"`
 }
@@ -59,8 +58,8 @@ const (
 	// [RolloutGracePeriod].
 	VerdictBaselineUnhealthy RolloutReasonCode = "baseline_unhealthy"
 
-	// VerdictBaselineFailing means that most calls to the baseline failed during an entire grace
-	// period; see [RolloutGracePeriod].
+	// VerdictBaselineFailing means that the baseline kept failing most of its calls for as long as
+	// [RolloutGracePeriod].
 	VerdictBaselineFailing RolloutReasonCode = "baseline_failing"
 
 	// VerdictNoTraffic means that the canary and the baseline could not be compared because one of
@@ -74,8 +73,8 @@ const (
 	// baseline.
 	VerdictFailures RolloutReasonCode = "failures"
 
-	// VerdictClientErrors means that the canary had a higher error rate than the baseline when
-	// client errors (4xx) were counted along with failed and stalled calls.
+	// VerdictClientErrors means that the canary had a higher total error rate than the baseline.
+	// The total includes client errors (4xx) as well as failed and stalled calls.
 	VerdictClientErrors RolloutReasonCode = "client_errors"
 
 	// VerdictMostFailed means that most calls to the canary failed, regardless of how the baseline

@@ -167,8 +167,8 @@ func (c *Check) validateProbe(prefix string) error {
 func (c *Check) validateTimeout(field string) error {
 	if longest := min(c.Interval, Duration(MaxCheckTimeout)); c.Timeout <= 0 || c.Timeout > longest {
 		return invalid(field,
-			"must be positive and at most %v, not %v; a timeout cannot exceed the check interval or %v",
-			longest, c.Timeout, Duration(MaxCheckTimeout))
+			"must be positive and at most %v (the lesser of the check interval and %v), not %v",
+			longest, Duration(MaxCheckTimeout), c.Timeout)
 	}
 	return nil
 }

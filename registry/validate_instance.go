@@ -11,9 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// These constants limit the size of names and other strings, and the number and timeout of health
-// checks. Not all limits are exported. When a value exceeds a limit, the [InvalidError] states the
-// limit.
+// These are some of the limits that the registry enforces; the others are not exported. If a value
+// is too large, the resulting [InvalidError] states the maximum.
 const (
 	MaxNameBytes          = 128   // maximum length of a service name or instance ID
 	MaxOutputBytes        = 4_096 // maximum length of a report's output; see [Report.Normalize]

@@ -179,7 +179,7 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 		snapshotCorrupted   = "corrupted Raft snapshot"
 		joinAgain           = "let it rejoin"
 	)
-	noSnapshot := []string{"missing snapshot for the entries preceding the Raft log", joinAgain}
+	noSnapshot := []string{"no snapshot covers the entries before the start of the Raft log", joinAgain}
 	noLog := []string{"raft.db is missing or empty", joinAgain}
 
 	for _, c := range []struct {

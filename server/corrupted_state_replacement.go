@@ -151,7 +151,7 @@ func (s *Server) quarantineState() error {
 		case err != nil:
 			return err
 		default:
-			s.config.Logger.Warn("quarantined file because the node's state was corrupted",
+			s.config.Logger.Warn("node state is corrupted; moved file to quarantine",
 				"file", name, "moved_to", to)
 		}
 	}

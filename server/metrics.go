@@ -67,7 +67,8 @@ func (s *Server) registerMetrics() error {
 			"Number of health check failures that this node asked other nodes to confirm.", nil,
 			s.checker.Confirmations),
 		metric.Gauge("muster_check_isolated",
-			"1 if this node appears isolated: it cannot reach several instances that other nodes can reach.", nil,
+			"Whether this node appears to be isolated (1) or not (0). "+
+				"An isolated node cannot reach several instances that other nodes can reach.", nil,
 			func() float64 { return metric.Bool(s.checker.Isolated()) }),
 		metric.Counter("muster_check_status_changes_total",
 			"Number of health check status changes that this node committed while it was the leader.", nil,
@@ -148,7 +149,7 @@ type servicesCAMetric struct{ dir *auth.NodeDir }
 
 var servicesCAExpiry = prometheus.NewDesc("muster_services_ca_expiry_time_seconds",
 	"Expiry time of the CA that signs service certificates, in seconds since the Unix epoch. "+
-		"The labels contain the fingerprints of the issuing CA and the trusted CAs.",
+		"The labels contain the fingerprints of this CA and of the trusted CAs.",
 	[]string{"issuer", "trusted"}, nil)
 
 func (servicesCAMetric) Describe(out chan<- *prometheus.Desc) { out <- servicesCAExpiry }

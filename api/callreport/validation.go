@@ -108,7 +108,7 @@ func validateCaller(c api.SeenCaller) *registry.InvalidError {
 	if validAge && (onlyName || onlyAddress) {
 		return nil
 	}
-	return invalid("", "must have either a name or an IP address, and must not be older than %s", api.CallerRetention)
+	return invalid("", "must have either a name or an IP address, and an age of at most %s", api.CallerRetention)
 }
 
 func isIPWithoutZone(address string) bool {

@@ -116,7 +116,7 @@ func (t *tlsTransport) verifyingIdentity(byName *tls.Config) *tls.Config {
 		cluster := t.credentials.clusterName.Load()
 		if cluster == nil {
 			return errors.New("cannot verify discovered node: cluster name is unknown " +
-				"(it is read from a node certificate, but no configured address has presented one)")
+				"because none of the configured addresses has presented a node certificate")
 		}
 		if err := auth.VerifyNode(s.PeerCertificates, byName.RootCAs, *cluster); err != nil {
 			return &tls.CertificateVerificationError{Err: err}

@@ -62,9 +62,9 @@ func WithFilter(ctx context.Context, expression string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.filter = expression })
 }
 
-// WithStream returns a copy of ctx that marks calls as long-lived. Use it for long polls, for
-// example. The load balancer does not measure the latency of these calls, and ignores them when it
-// picks an instance for an ordinary call. Streaming RPCs are treated the same way.
+// WithStream returns a copy of ctx that marks calls, such as long polls, as long-lived. Streaming
+// RPCs are always considered long-lived. The load balancer does not measure the latency of
+// long-lived calls, and they do not affect where ordinary calls are sent.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
@@ -98,9 +98,9 @@ func forCall(ctx context.Context, stream bool, report *callReport, opts []grpc.C
 	return context.WithValue(ctx, callOptionsKey{}, o)
 }
 
-// UnaryInterceptor steers the retries of a unary call to instances that have not been tried yet, if
-// there are any. It is needed because gRPC does not tell balancers which tries belong to the same
-// call. Install it with [google.golang.org/grpc.WithChainUnaryInterceptor].
+// UnaryInterceptor sends each retry of a unary call to a different instance when possible. The
+// balancer cannot do this alone, because gRPC does not tell it which attempts belong to the same
+// call. Install the interceptor with [google.golang.org/grpc.WithChainUnaryInterceptor].
 func UnaryInterceptor(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
 	opts ...grpc.CallOption,

@@ -105,7 +105,7 @@ func (c *call) run() (*http.Response, error) {
 	best, err := c.tryNextInstance()
 	if err != nil {
 		c.reportWithoutTry(err)
-		return nil, fmt.Errorf("mesh: service %s: %w", c.service.name, c.explain(err))
+		return nil, serviceError(c.service.name, c.explain(err))
 	}
 	for last := best; c.claimRetry(last); {
 		last.prefetchResponse()
@@ -359,11 +359,20 @@ func (c *call) explain(err error) error {
 	if cause := context.Cause(c.ctx); cause != nil {
 		namesCause := errors.Is(err, cause) || errors.Is(err, c.ctx.Err())
 		if !namesCause {
-			err = fmt.Errorf("%w; last try failed: %w", cause, err)
+			err = fmt.Errorf("%w; last attempt failed: %w", cause, err)
 		}
 	}
 	if c.notRetried != nil {
 		err = fmt.Errorf("%w (not retried: %w)", err, c.notRetried)
 	}
 	return err
+}
+
+// serviceError wraps the error of a call that found no instance to try. It adds the name of the
+// service unless the error already has it.
+func serviceError(service string, err error) error {
+	if errors.Is(err, registry.ErrServiceNotFound) || errors.Is(err, registry.ErrNoHealthyInstances) {
+		return fmt.Errorf("mesh: %w", err)
+	}
+	return fmt.Errorf("mesh: service %s: %w", service, err)
 }

@@ -14,9 +14,9 @@
 // # Guarantees
 //
 //   - With the default options, a call that would succeed with plain net/http receives the same
-//     response through the mesh. The one exception is a service whose connections have been timing
-//     out. Each instance of such a service is limited to one call at a time until a connection to
-//     that instance succeeds.
+//     response through the mesh. There is one exception: if connections to a service have been
+//     timing out, the transport sends each instance only one call at a time. The limit is lifted
+//     for an instance as soon as a connection to it succeeds.
 //   - A request that may have reached an instance is retried only if its method is idempotent, or
 //     if the caller or the service's policy allows it. By default, it is retried at most once. A
 //     request that was never sent can be retried on another instance regardless of its method.
@@ -25,8 +25,8 @@
 //     any retry goes to the baseline version.
 //   - Retries and hedged requests stay within the service's retry budget. Resending a request
 //     because a reused connection was closed does not count against the budget.
-//   - If every try fails, the caller gets the last response received. An error is returned only if
-//     there was no response at all.
+//   - If every attempt fails, the caller gets the last response received. An error is returned only
+//     if there was no response at all.
 //   - For load balancing, a call counts as in flight until the response headers arrive. A truncated
 //     response body still counts as a failure of the instance.
 //

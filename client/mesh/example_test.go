@@ -58,7 +58,7 @@ func ExampleRetryable() {
 	r = r.WithContext(mesh.Retryable(r.Context()))
 	_, err = transport.RoundTrip(r)
 	fmt.Println(err)
-	// Output: mesh: service payments: service not found: "payments"
+	// Output: mesh: service not found: "payments"
 }
 
 // This example connects to a service that does not speak HTTP. Many libraries accept DialContext as

@@ -10,13 +10,14 @@ import (
 
 // Hedging configures hedged requests. If an instance is slow to respond, the request is also sent
 // to another instance, and the first response with a status below 400 wins. Only idempotent
-// requests without trailers are hedged. A request with a body must also set GetBody. Hedged tries
-// count against the retry budget.
+// requests without trailers are hedged. A request with a body must also set GetBody. Each extra
+// request counts against the retry budget.
 type Hedging struct {
-	// After is how long to wait for a response before starting each additional try.
+	// After is how long to wait for a response before sending each hedged request.
 	After time.Duration
 
-	// Max is the maximum number of additional tries. The default is 1.
+	// Max is the maximum number of hedged requests per call, not counting the original request. The
+	// default is 1.
 	Max int
 }
 

@@ -77,8 +77,8 @@ func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// WithOnChange sets a callback for balancer events. Use this option rather than passing
-// [lb.WithOnChange] to [WithBalancer], which would disable the metrics for those events.
+// WithOnChange sets a callback for balancer events. Do not pass [lb.WithOnChange] to
+// [WithBalancer] instead: doing so disables the transport's metrics for these events.
 func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChange = f } }
 
 // WithServices sets the function that maps a URL to a service name. If the function returns false,
@@ -87,9 +87,8 @@ func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChang
 // By default, two kinds of hosts are treated as services: NAME.service.muster, and names without
 // dots, such as payments. IP addresses and localhost are never services. The port is ignored.
 //
-// The host TAG.NAME.service.muster selects the instances of service NAME that are tagged TAG, as it
-// does in Muster's DNS interface. Tags also work with a custom function if the function maps that
-// host to NAME.
+// To select instances by tag, use the host TAG.NAME.service.muster, as in Muster's DNS interface.
+// To support tags in a custom function, return NAME for such a host.
 //
 // The default rules cannot address a service whose name contains a dot. Use a custom function for
 // such services.
@@ -97,8 +96,9 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
 
-// WithTryTimeout limits how long each try waits for the response headers. Zero means no limit. The
-// default comes from the service's policy; if the policy sets none, there is no limit.
+// WithTryTimeout sets the per-try timeout, which limits how long each attempt waits for the
+// response headers. Zero means no limit. The default comes from the service's policy; if the policy
+// sets no timeout, there is no limit.
 //
 // The wait for the response headers begins once the request body has been sent. The same timeout
 // also applies to each earlier step: connecting to the instance, and writing each part of the body.
@@ -106,10 +106,10 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
 // WithRetries sets the maximum number of retries per call, overriding the service's policy. Zero
-// limits each call to a single try. With any other value, tries that fail before the request is
-// sent do not count toward the limit.
+// disables retries. If retries are enabled, attempts that fail before sending the request do not
+// count toward the limit.
 //
-// The default is only 1, for two reasons: a request that crashed one instance could crash the next,
+// The default is 1. It is low because a request that crashed one instance could crash the next,
 // and retries multiply along a chain of services.
 func WithRetries(n int) Option { return func(o *options) { o.retries = new(max(0, n)) } }
 
@@ -120,9 +120,9 @@ func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
 // safe to send more than once.
 func WithHedging(h Hedging) Option { return func(o *options) { o.hedging = &h } }
 
-// WithBase sets the transport used for hosts that are not services. Connections to service
-// instances inherit all settings of base except Proxy. Its per-host limits apply to each instance
-// separately.
+// WithBase sets the underlying HTTP transport. Requests to hosts that are not Muster services are
+// sent directly through base. Connections to service instances use the same settings as base,
+// except for Proxy. Per-host limits, such as MaxConnsPerHost, apply to each instance separately.
 //
 // For https URLs, the instance's certificate must be valid for the host in the URL, unless
 // base.TLSClientConfig sets ServerName.
@@ -176,10 +176,9 @@ func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
 
-// WithStream returns a copy of ctx that marks calls as long-lived. Use it for long polls, for
-// example. The load balancer does not measure the latency of these calls, and ignores them when it
-// picks an instance for an ordinary call. Server-sent events and upgraded connections are detected
-// automatically.
+// WithStream returns a copy of ctx for making long-lived calls, such as long polls. The load
+// balancer does not measure their latency, and they do not affect where ordinary calls are sent.
+// Server-sent events and upgraded connections are detected automatically and do not need it.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
@@ -190,9 +189,9 @@ func Retryable(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.idempotent = true })
 }
 
-// NoRetry returns a copy of ctx that disables retries and hedging, so that each call makes a single
-// try. As in net/http, a GET request is still resent once if its connection turns out to have been
-// closed.
+// NoRetry returns a copy of ctx that disables retries and hedging, so that each call is attempted
+// only once. As in net/http, a GET request is still resent once if its connection turns out to have
+// been closed.
 func NoRetry(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.noRetry = true })
 }

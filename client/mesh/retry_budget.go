@@ -11,9 +11,9 @@ import (
 // Budget is a retry budget. It limits retries and hedged requests so that they do not overload a
 // service that is already struggling.
 //
-// By default, retries may add 20% to the number of calls (Share), plus one retry per second
-// (Floor). For example, 100 calls in 10 seconds allow 30 retries. Calls and retries are counted
-// over a 10-second window.
+// The budget is measured over a 10-second window. By default, it allows one retry for every five
+// calls, plus one retry per second. For example, a window with 100 calls allows 20 + 10 = 30
+// retries.
 type Budget struct {
 	Share float64 // retries allowed per call; defaults to 0.2, and a negative value means 0
 	Floor float64 // additional retries allowed per second; defaults to 1, and a negative value means 0

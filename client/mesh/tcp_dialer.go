@@ -47,17 +47,18 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	return &Dialer{source: source, balancer: b, counter: source.CallCounter()}, nil
 }
 
-// DialContext connects to address, which is a host with an optional port. The default rules
-// described in [WithServices] determine whether the host names a service. For a service, the port
-// is ignored, because the registry supplies the port of each instance. Other hosts and non-TCP
-// networks are dialed directly, as by [net.Dialer].
+// DialContext connects to address, which is a host with an optional port. If the host is a service
+// name, DialContext connects to an instance of that service on the instance's registered port, and
+// ignores any port in address. Other hosts and non-TCP networks are dialed directly, as with
+// [net.Dialer]. See [WithServices] for the default rules that identify service names.
 //
-// If an instance is unreachable, DialContext tries the remaining instances. If a dial is slow, it
-// starts the next one in parallel. It returns the same errors as [Transport.RoundTrip].
+// If an instance is unreachable, DialContext tries the remaining instances. If an instance is slow
+// to connect, DialContext dials the next one in parallel. The errors are the same as for
+// [Transport.RoundTrip].
 //
-// A plaintext connection to a service has all the methods of [net.TCPConn]; an mTLS connection
-// supports CloseWrite and SetLinger. For load balancing, a connection counts as open until it is
-// closed, even if the instance is removed from the registry.
+// A plaintext connection to a service has all the methods of [net.TCPConn]. An mTLS connection
+// supports CloseWrite and SetLinger. Each connection counts toward its instance's load until you
+// close it, even if the instance leaves the registry.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -110,7 +111,7 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 
 	next, err := d.startTry(ctx, network, service, query)
 	if err != nil {
-		return nil, fmt.Errorf("mesh: service %s: %w", service, err)
+		return nil, serviceError(service, err)
 	}
 	var last *dialTry
 	for hasNext := true; hasNext; next, hasNext = startAnother() {

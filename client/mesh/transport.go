@@ -25,8 +25,8 @@ var (
 )
 
 // TryError is returned when a call fails after trying at least one instance. It describes the last
-// try that sent the request. If no try got that far, it describes an earlier failure instead, such
-// as a connection error.
+// attempt in which the request was sent. If the request was never sent, it describes the failure
+// that prevented this, such as a connection error.
 type TryError struct {
 	Service  string
 	Instance string // instance ID
@@ -48,10 +48,10 @@ func (e *TryError) Error() string {
 	return escape.Line(text)
 }
 
-// Unwrap returns the underlying error of the try.
+// Unwrap returns the underlying error.
 func (e *TryError) Unwrap() error { return e.Err }
 
-// Timeout reports whether the try timed out. It is called by [url.Error.Timeout].
+// Timeout reports whether the attempt timed out. It is called by [url.Error.Timeout].
 func (e *TryError) Timeout() bool {
 	t, ok := errors.AsType[interface {
 		error
@@ -131,9 +131,9 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 // sent, and the error is [ErrClosed], [ErrRefused], or an error from package lb or registry. If the
 // instance list could not be refreshed, the error also includes the reason; see [lb.AddCacheError].
 //
-// RoundTrip returns as soon as the request context is done, even if it is still reading the request
-// body. In that case it closes the body, as documented for [http.Request]. Over HTTP/1, this
-// requires the body's Close method to unblock a pending Read.
+// When the request context is done, RoundTrip closes the request body and returns immediately, even
+// if the upload is still in progress. For this to work over HTTP/1, closing the body must unblock
+// any pending Read, as documented for [http.Request].
 func (t *Transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	if t.closed.Load() {
 		if req.Body != nil {

@@ -101,7 +101,7 @@ func (n *Node) describeNoLeader(follows string, members peer.View) error {
 	for _, e := range members.Filter(func(e peer.Entry) bool { return e.Voter && !e.Responds() }) {
 		unresponsive = append(unresponsive, n.peers.LabelOf(e.RaftID))
 		if auth.IsTLSError(e.Err) {
-			advice = "TLS handshakes are failing, so check the nodes' certificates and ca.crt"
+			advice = "TLS handshakes are failing; check the nodes' certificates and ca.crt"
 		}
 	}
 

@@ -80,7 +80,7 @@ type checkedConn struct {
 	message io.Reader // nil until the message was checked
 }
 
-var errGossipMessage = errors.New("invalid gossip message: must be uncompressed plaintext within the size limit")
+var errGossipMessage = errors.New("invalid gossip message: encrypted, compressed or too large")
 
 func (c *checkedConn) Read(b []byte) (int, error) {
 	if c.message == nil {

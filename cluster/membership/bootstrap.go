@@ -145,7 +145,7 @@ func (m *Manager) bootstrap(ctx context.Context, vote bootstrapVote) error {
 	m.log.Info("bootstrapped new cluster", "cluster", vote.ClusterID, "voters", len(vote.Voters))
 	if n := len(vote.Voters); n%2 == 0 {
 		m.log.Warn("cluster has an even number of voters", "voters", n,
-			"hint", "the extra voter adds no failure tolerance; add or remove a node")
+			"hint", "an even number of voters does not improve fault tolerance; add or remove a node")
 	}
 	return m.setCluster(vote.ClusterID)
 }

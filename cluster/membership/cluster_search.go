@@ -79,7 +79,7 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 		return m.tryBootstrap(ctx, nodes)
 	case m.config.Rejoin.ClusterID != "":
 		return waitingError{fmt.Errorf(
-			"this node can only rejoin its previous cluster %s, but found none of its members; "+
+			"this node must rejoin its previous cluster %s, but no members of that cluster were found; "+
 				"start the other nodes, or empty this node's data directory if that cluster is permanently lost",
 			m.config.Rejoin.ClusterID)}
 	default:

@@ -96,7 +96,7 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		}
 		sameName := other.Name == node.Name || other.CurrentName() == node.Name
 		if sameName && other.FailingFor < replaceAfter {
-			return fmt.Errorf("the name %q is in use by a live node (%s); set a different node-id, "+
+			return fmt.Errorf("the name %q is in use by another member (%s); set a different node-id, "+
 				"or, to replace that node, wait until it has been unreachable for %s",
 				node.Name, other.RaftID, replaceAfter)
 		}

@@ -77,7 +77,7 @@ func (m *Manager) logChange(c change, err error) {
 	case c.command == raft.RemoveServer:
 		audit.Log(log, slog.LevelInfo, err, "removed unreachable non-voter because a new node took over its name")
 	default:
-		audit.Log(log, slog.LevelInfo, err, "updated node address, name or command version",
+		audit.Log(log, slog.LevelInfo, err, "updated node details in the Raft configuration",
 			"raft_address", c.member.RaftAddress())
 	}
 }

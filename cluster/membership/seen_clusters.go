@@ -52,9 +52,9 @@ const seenClusterAdvice = "To join that cluster, add one of its running nodes to
 func (id *Identity) describeSeen(ids []string) error {
 	found := "No member of that cluster is responding at the join addresses"
 	if last := id.lastSeen.Load(); last != nil && time.Since(last.at) < recentContact {
-		found = fmt.Sprintf("A member of that cluster is running on %s, "+
-			"but no member is responding at the join addresses. "+
-			"This node may be reusing the address of a former member", last.host)
+		found = fmt.Sprintf("A member of that cluster is running on %s and recently contacted this node, "+
+			"possibly because this node's address used to belong to another member. "+
+			"However, the cluster cannot be reached through the join addresses", last.host)
 	}
 	return fmt.Errorf("this node previously saw cluster %s and will not bootstrap a second one. %s. %s",
 		strings.Join(ids, " and "), found, seenClusterAdvice)

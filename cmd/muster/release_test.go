@@ -263,7 +263,7 @@ func TestSkippedVersionIsNeverCalledPromoted(t *testing.T) {
 	run(t, addr, "rollout enable payments").wantOutput("accepted versions: none")
 	startVersion(t, addr, "1")
 	for _, line := range []string{"status payments", "status payments 1", "promote payments 1"} {
-		run(t, addr, "rollout "+line).wantOutput("payments 1 was accepted without a comparison (skipped):\n")
+		run(t, addr, "rollout "+line).wantOutput("payments 1 was accepted without a comparison:\n")
 	}
 	run(t, addr, "services").wantOutput("1 accepted (rollout skipped)")
 	run(t, addr, "why payments").wantOutput("payments 1 accepted without a comparison")

@@ -58,7 +58,7 @@ present  payments  p1  10.0.0.7:80  healthy  -
 	first.Close()
 	w.stdout.waitForAll(t, want+"added    payments  p2  10.0.0.7:80  healthy  -\n")
 	w.stderr.waitFor(t, first.URL)
-	w.stderr.waitFor(t, "continuing on "+second.URL)
+	w.stderr.waitFor(t, "reconnecting to "+second.URL)
 	w.stop(exitOK)
 }
 

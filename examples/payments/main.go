@@ -34,7 +34,7 @@ const localNodes = "http://127.0.0.1:7300,http://127.0.0.1:7310,http://127.0.0.1
 func main() {
 	listen := flag.String("listen", "127.0.0.1:0", "address to listen on; clients must be able to reach it")
 	nodes := flag.String("muster", localNodes, "comma-separated URLs of the registry nodes")
-	version := flag.String("version", "1", "version to register, for splits and rollouts")
+	version := flag.String("version", "1", "version of this instance, used for traffic splits and rollouts")
 	broken := flag.Bool("broken", false, "fail every charge to demonstrate a rollback")
 	flag.Parse()
 

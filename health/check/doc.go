@@ -13,13 +13,13 @@
 //   - An instance that refuses connections or does not respond is marked unhealthy only if a second
 //     node cannot reach it either. A node that loses network connectivity therefore cannot remove
 //     instances from discovery.
-//   - Removals caused by timeouts are rate-limited to one fifth of a service's instances per zone
-//     per minute. The limit is lifted if a third of the service's instances respond after the first
-//     timeout, because that shows that the network is working.
+//   - In each zone, timeouts can remove at most one fifth of a service's instances from discovery
+//     per minute. This limit is lifted when the network is evidently working, that is, when a third
+//     of the service's instances have responded since the first timeout.
 //   - An instance that fails several times within a few minutes must keep passing its checks for
 //     some time before it becomes discoverable again.
 //
-// A node repeats its report after every run until the registry reflects the new status. Lost
+// A node resends its result after every check until the registry reflects the new status. Lost
 // reports are therefore harmless, and a new leader does not need any state from its predecessor.
 //
 // This package is part of the Muster server. It is not a stable API.

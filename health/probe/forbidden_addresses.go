@@ -87,7 +87,7 @@ func (g *Guard) forbids(a netip.Addr) string {
 	case ipaddr.IsMetadataService(a):
 		return "the address belongs to a cloud metadata service; to allow it, add it to the check-allow setting"
 	case a.IsLoopback() && !g.Loopback:
-		return "loopback addresses are blocked unless the node itself listens only on loopback; " +
+		return "loopback addresses are blocked because this node listens on a non-loopback address; " +
 			"to allow this address, add it to the check-allow setting"
 	default:
 		return ""

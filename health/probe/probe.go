@@ -159,7 +159,7 @@ func (p *Prober) control(ctx context.Context, _, address string, _ syscall.RawCo
 	return p.admit(ctx.Value(probeKey{}).(runningProbe).target, to)
 }
 
-var errNotAdmitted = &net.OpError{Op: "dial", Err: errors.New("check is not allowed to run at this time")}
+var errNotAdmitted = &net.OpError{Op: "dial", Err: errors.New("check postponed by the rate limit")}
 
 // admit returns an error unless both the guard and [Target.Admit] let a check use an address.
 func (p *Prober) admit(t *Target, to netip.AddrPort) error {

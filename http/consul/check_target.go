@@ -110,8 +110,8 @@ func (c *call) checkAddress(address string, i *registry.Instance, host node.Host
 	to, err := c.node.ResolveCheckName(c.request.Context(), c.caller, address, i.Address, host.Address)
 	if to == "" && err == nil {
 		err = badRequest("Invalid check: checks cannot target other machines; "+
-			"%.300q must be localhost, the service address %q, or the host address %s; "+
-			"a DNS name must resolve to one of these on the Muster nodes",
+			"replace %.300q with localhost, the service address %q, the host address %s, "+
+			"or a DNS name that the Muster nodes resolve to one of those",
 			address, i.Address, host.Address)
 	}
 	return to, err

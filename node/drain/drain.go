@@ -1,8 +1,7 @@
 // Package drain determines when clients have stopped using a deregistered instance.
 //
-// A client takes part by opening a watch with acknowledgements enabled. The node that serves the
-// watch can then ask the client for the index of the last change that it applied. Each node tracks
-// these watches in [Watchers].
+// Clients opt in by opening a watch with acknowledgements enabled. A node can ask such a client to
+// report the index of its last applied change. Each node tracks these watches in [Watchers].
 //
 // The node that received the deregistration coordinates the drain. It polls all nodes until every
 // client has applied the deregistration or the drain times out.

@@ -1,9 +1,9 @@
 // Package incident detects incidents and records them in the service's history. An incident is a
 // period during which calls to a service are failing.
 //
-// Only the leader records incidents, and the Raft log does not hold the statistics of an ongoing
-// one. Every node therefore tracks the cluster's request counters with a [calls.Reader], so that a
-// new leader can take over in the middle of an incident.
+// Only the leader records incidents, but every node follows the cluster's request counters with a
+// [calls.Reader]. This lets a new leader take over in the middle of an incident, even though the
+// statistics for an ongoing incident are not stored in the Raft log.
 //
 //   - detector.go runs the detection loop and proposes records on the leader.
 //   - tracker.go decides when an incident begins and ends for a single service.

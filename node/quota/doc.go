@@ -6,7 +6,7 @@
 //   - [ConcurrencyLimit] limits how many short operations run at once, and queues the rest.
 //   - [Connections] closes connections when too many are open.
 //
-// Package node configures the limits and determines the cost of each request.
+// The limits and the cost of each request are set by the node package.
 //
 // This package is part of the Muster server. It is not a stable API.
 package quota

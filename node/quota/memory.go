@@ -170,7 +170,7 @@ func (m *Memory) refusal(reserved, wanted, capacity int) error {
 			"retry later or try another node", fault.ErrOverloaded, m.Name, size(capacity))
 	}
 	return fmt.Errorf("%w (limit=%s): this client would exceed its share of the node's memory (%s of %s); "+
-		"each client is limited to half of the memory not used by other clients",
+		"a client may use at most half of the memory that other clients leave free",
 		api.ErrRateLimited, m.Name, size(wanted), size(capacity))
 }
 

@@ -19,7 +19,7 @@ var resultWords = map[api.Result]string{
 	api.ResultOverloaded:  "with status 429",
 	api.ResultServerError: "with status 5xx",
 	api.ResultRefused:     "because no connection could be opened",
-	api.ResultBroken:      "with broken connections",
+	api.ResultBroken:      "because connections were dropped",
 	api.ResultTimeout:     "with timeouts",
 	api.ResultNoInstance:  "because no instance was available",
 }

@@ -145,7 +145,7 @@ func silence(c *history.Cause) string {
 	case operation.SinceElection:
 		return text + " since the leader was elected"
 	case operation.SinceNodeLost:
-		return text + " since the node relaying the heartbeats became unreachable"
+		return text + " since the node that was relaying heartbeats became unreachable"
 	default:
 		return text
 	}

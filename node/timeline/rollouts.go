@@ -52,7 +52,7 @@ func RolloutReason(r registry.RolloutReason) string {
 	case registry.VerdictBaselineUnhealthy:
 		return fmt.Sprintf("the baseline had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictBaselineFailing:
-		return fmt.Sprintf("during a %s period, most calls failed on the baseline but not on the canary",
+		return fmt.Sprintf("most calls to the baseline failed over a period of %s, but most canary calls succeeded",
 			registry.RolloutGracePeriod)
 	case registry.VerdictNoTraffic:
 		if canary.Calls+baseline.Calls == 0 {

@@ -133,7 +133,7 @@ func (s *Source) copiedSince(name string, local *view) time.Time {
 	return since
 }
 
-var errLoopback = errors.New("remote instance has a loopback address, so local calls would reach the wrong process")
+var errLoopback = errors.New("remote instance has a loopback address, which cannot be reached from this site")
 
 // copyOf returns the copy of an instance. It has no checks, because the other site runs them.
 func (s *Source) copyOf(original *registry.Instance) registrar.Entry {

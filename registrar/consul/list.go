@@ -1,10 +1,12 @@
-// Package consul lists the instances in a Consul datacenter so that package registrar can copy them
-// into Muster. It uses Consul's HTTP API and never writes to Consul.
+// Package consul lists the instances in a Consul datacenter so that the registrar package can copy
+// them into Muster. It uses Consul's HTTP API and never writes to Consul.
 //
-// Consul does not reject a request from a token with insufficient permissions. It filters the
-// results instead, so a revoked permission looks like an empty catalog (Consul issue 12328). To
-// avoid deregistering instances by mistake, this package returns an error if Consul reports that it
-// filtered out instances. It does the same if the built-in "consul" service appears to be empty.
+// If a token has insufficient permissions, Consul filters the results instead of rejecting the
+// request. A revoked permission therefore looks like an empty catalog (Consul issue 12328). To avoid
+// deregistering instances by mistake, this package returns an error in two cases:
+//
+//   - Consul reports that it filtered out instances.
+//   - The built-in "consul" service appears to have no instances.
 package consul
 
 import (
@@ -138,8 +140,8 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 		// At the end of a move, Consul's address may lead to Muster. The list would then lack all
 		// copies, and they would be deregistered.
 		if i.owner() == d.Owner {
-			return nil, fmt.Errorf("the Consul address points to a Muster cluster, not Consul: "+
-				"the catalog contains instances registered by this sync (%s)", d.Owner)
+			return nil, fmt.Errorf("the source appears to be Muster, not Consul, "+
+				"because it returned instances that sync %s itself registered; check the Consul address", d.Owner)
 		}
 		if i.isApplication() && !i.mayFormLoop() {
 			entries = append(entries, i.entry(d.Owner))

@@ -1,5 +1,5 @@
 // Package docker lists the Docker or Podman containers that have a muster.service label, so that
-// package registrar can register them.
+// the registrar package can register them.
 //
 // The package polls the engine's container list to learn which containers are running. Finding
 // their ports and health requires inspecting each one, which is more expensive.

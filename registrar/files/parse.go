@@ -98,7 +98,7 @@ func (p *parser) document(n *yaml.Node) {
 	if !instances.IsZero() {
 		p.set.owners[owner] = entries
 	} else if policies.IsZero() {
-		p.check(n, errors.New("instances or policies are required; use 'instances: []' to declare no instances"))
+		p.check(n, errors.New("instances or policies are required; for an empty list, write 'instances: []'"))
 	}
 
 	keysAndValues := p.content(&policies, yaml.MappingNode, "policies must be a map keyed by service name")
@@ -128,7 +128,7 @@ func (p *parser) policy(service, n *yaml.Node) {
 		return
 	}
 	if decoded.Service != "" {
-		p.check(n, invalid("service", "must be omitted because the policy's key already names the service"))
+		p.check(n, invalid("service", "must be omitted; the service name is taken from the enclosing YAML key"))
 	}
 	decoded.Service = service.Value
 	decoded = decoded.Normalize()
@@ -212,7 +212,7 @@ func lineOf(n *yaml.Node, line int, path string) int {
 // decode decodes a node by the rules of the API.
 func decode(n *yaml.Node, v any) error {
 	if cmp.Or(n.Alias, n).Kind != yaml.MappingNode {
-		return errors.New("expected a map of fields, or {} for none")
+		return errors.New("expected a YAML mapping; use {} for an empty one")
 	}
 	body, err := strictjson.FromYAML(n)
 	if err != nil {

@@ -1,6 +1,6 @@
-// Package kubernetes lists the Pods behind Services that have a muster.service label, so that
-// package registrar can register them. It only needs to read EndpointSlices, because Kubernetes
-// copies a Service's labels onto them.
+// Package kubernetes finds the Kubernetes Pods to register in Muster. A Pod qualifies if it backs a
+// Service with the muster.service label. The package reads only EndpointSlices, which inherit the
+// labels of their Service.
 package kubernetes
 
 import (

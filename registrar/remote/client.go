@@ -167,7 +167,7 @@ func (c Config) validateURL() error {
 	case !isHTTP || parsed.Hostname() == "":
 		return fmt.Errorf("invalid source URL %q: must start with http:// or https://", c.URL)
 	case c.CAFile != "" && parsed.Scheme == "http":
-		return fmt.Errorf("a CA file has no effect on plaintext source %s; use https://", c.URL)
+		return fmt.Errorf("a CA file was specified, but source URL %s does not use TLS; use https://", c.URL)
 	}
 	return nil
 }

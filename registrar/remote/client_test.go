@@ -75,7 +75,7 @@ func TestWrongConfigs(t *testing.T) {
 		"single URL":             {URL: "a:8500,b:8500"},
 		"URL \"unix:///run/c\"":  {URL: "unix:///run/c"},
 		"start with http:// or ": {URL: "consul:8500", TokenFile: "token"},
-		"has no effect":          {URL: "http://consul", CAFile: "ca.crt"},
+		"does not use TLS":       {URL: "http://consul", CAFile: "ca.crt"},
 		"read source token":      {URL: "127.0.0.1:8500", TokenFile: "missing"},
 		"read source CA":         {URL: "consul:8501", CAFile: "missing"},
 	} {

@@ -2,15 +2,16 @@
 // cluster'. Such an instance is called a copy. The package is shared by the sync command and the
 // server.
 //
-// The server treats a copy like any other instance, with two exceptions. It labels the instance as
-// a copy, and it records an event in the history when a service fails over to another site.
+// The server uses this package for only two purposes: to label copies as such, and to record a
+// history event when a service fails over to another site.
 //
-// The name of the source site is part of a copy's instance ID. It cannot be kept in metadata,
-// because history records do not include metadata. The replicated state depends on this ID format,
-// so the format must not change.
+// The instance ID of a copy includes the name of its source site.
 //
 // This package is not a stable API.
 package sitecopy
+
+// The site name is part of the ID rather than the metadata because history records do not include
+// metadata. The replicated state depends on the ID format, so the format must not change.
 
 import (
 	"regexp"

@@ -1,7 +1,9 @@
 // Package versionrank decides which versions of a service to return to clients that cannot split
-// traffic by percentage. These are DNS clients, Consul API clients and callers at other sites.
+// traffic by percentage. This applies to DNS clients, Consul API clients and callers at other
+// sites.
 //
-// Each version has a [Rank]. These clients receive only the best-ranked of the healthy instances.
+// Each version is assigned a [Rank]. Among the healthy instances, only those whose version has the
+// best rank are returned.
 //
 // This package is not a stable API.
 package versionrank

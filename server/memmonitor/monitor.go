@@ -124,7 +124,7 @@ func (m *Monitor) update() {
 	switch {
 	case low && !wasLow:
 		log.Warn("node is low on memory",
-			"hint", "the node may slow down or be OOM-killed; add memory to each node in turn")
+			"hint", "the node may slow down or be OOM-killed; add memory to all nodes, one at a time")
 	case wasLow && !low:
 		log.Info("node is no longer low on memory")
 	}

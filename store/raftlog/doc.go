@@ -4,8 +4,7 @@
 // Both hashicorp/raft and bbolt trust the disk, so a single flipped bit could alter a command or
 // cause a node to vote twice in one term. This package adds the missing safeguards:
 //
-//   - Log entries, snapshots and the record of the current term and vote are all checksummed and
-//     tied to the node that wrote them.
+//   - All stored data is checksummed and tied to the node that wrote it.
 //   - A node refuses to start if a vote or an acknowledged write may be missing from its disk. The
 //     error message explains how to recover. Rejoining the cluster with an empty disk is always
 //     possible.

@@ -123,7 +123,8 @@ func (s *Store) checkEntries(log extent, snapshot uint64) error {
 		case index > snapshot:
 			return s.fatal.set(refuse(errCorrupt, "entry %d of Raft log %s: %s", index, s.log.path, err))
 		case !errors.Is(err, raft.ErrLogNotFound): // The log may have a gap that the snapshot covers.
-			s.config.Logger.Warn("discarding Raft log up to a corrupted entry; a snapshot covers these entries",
+			s.config.Logger.Warn(
+				"discarding corrupted Raft log entry and all earlier entries; they are already in a snapshot",
 				"index", index, "reason", err)
 			corrupted = index
 		}
@@ -144,7 +145,7 @@ var (
 	errCorrupt = errors.New("corrupted")
 
 	// errSnapshotMissing means that the log begins after the end of the newest snapshot.
-	errSnapshotMissing = errors.New("missing snapshot for the entries preceding the Raft log")
+	errSnapshotMissing = errors.New("missing snapshot: no snapshot covers the entries before the start of the Raft log")
 
 	// errWrongNode means that a file belongs to another node.
 	errWrongNode = errors.New("data belongs to another node")

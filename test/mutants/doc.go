@@ -5,8 +5,8 @@
 // disk are not modified. Each replaced string must occur exactly once in its file. If you change
 // such a string, update the mutant.
 //
-// By default, the package checks that every mutant still applies and compiles, but tests only two
-// mutants. `make mutants` tests all of them.
+// By default, every mutant is compiled, but the tests are run against only two of them. Use
+// `make mutants` to run the tests against all mutants.
 //
 // `scripts/long.sh slow-followers` uses the same mechanism to find flaky tests. It makes Raft
 // followers apply entries late, which should not cause any test to fail.

@@ -1,5 +1,5 @@
-// Package proxied lets Muster's proxy and package mesh exchange metadata about a call. The metadata
-// accompanies the request and the response. Applications do not need this package.
+// Package proxied passes per-call metadata between the Muster proxy and the mesh package, using the
+// request context. Applications do not need this package.
 package proxied
 
 import (

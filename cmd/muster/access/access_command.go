@@ -21,8 +21,8 @@ func Access(p *cli.Program) *cobra.Command {
 rules apply to each. Callers without an identity are listed by address. This command requires write permission on the
 service.
 
-Only instances with an identity track their callers. They report a new caller within seconds, and lose their list of
-callers when they restart.`,
+Callers are tracked only by instances that have an identity (an mTLS certificate). A new caller appears within seconds.
+Restarting an instance clears its list of callers.`,
 		Example:           `  muster access payments`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
@@ -56,7 +56,7 @@ func showAccess(r apiclient.Response[api.ServiceAccess]) string {
 		fmt.Fprintf(&text, "The list is incomplete because %s.\n", problem)
 	}
 	if len(problems) == 0 && a.Period > 0 {
-		fmt.Fprintf(&text, "The list includes all callers from the last %s.\n", a.Period)
+		fmt.Fprintf(&text, "The list includes all callers seen in the last %s.\n", a.Period)
 	}
 	return text.String()
 }

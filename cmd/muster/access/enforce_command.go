@@ -25,13 +25,15 @@ func Enforce(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "enforce SERVICE on|off",
 		Short: "Turn enforcement of a service's access rules on or off",
-		Long: `Turn enforcement of a service's access rules on or off. While it is on, the service's instances accept
-only the callers added with 'muster allow', and callers skip instances that have no identity. This command requires
-operator permission. It waits up to 5 seconds for instances and callers to acknowledge the change.
+		Long: `Turn enforcement of a service's access rules on or off. While the rules are enforced, the service accepts
+only the callers added with 'muster allow'. Instances without an identity (an mTLS certificate) receive no traffic.
+
+This command requires operator permission. It waits up to 5 seconds for instances and callers to acknowledge the change.
 
 Turning enforcement on requires --force in these cases:
-  - A healthy instance has no identity, or has not reported its callers.
-  - The rules would start refusing a caller that connected in the last 24 hours.
+  - A healthy instance has no identity.
+  - A healthy instance has not reported which callers connect to it.
+  - The rules would block a caller that connected in the last 24 hours.
 
 Run 'muster access' to check these conditions in advance.`,
 		Example:           `  muster enforce payments on`,
@@ -64,8 +66,8 @@ func CheckRulesOfFile(ctx context.Context, p *cli.Program, service string, old, 
 		return nil
 	}
 	if old.Enforced() {
-		return fmt.Errorf("%w: nothing was changed because the file would open %s to all callers; "+
-			"add 'enforce: true' to its access section, or run 'muster enforce %[2]s off' first",
+		return fmt.Errorf("%w: nothing was changed because this file would allow anyone to call %s; "+
+			"add 'enforce: true' to the file's access section, or run 'muster enforce %[2]s off' first",
 			fault.ErrConflict, service)
 	}
 	advice := fmt.Sprintf("first run 'muster allow %s CALLER...' and 'muster enforce %[1]s on --force'", service)
@@ -101,7 +103,7 @@ func checkEnforceable(
 	}
 	if period := time.Duration(access.Period); period > 0 && period < api.CallerRetention {
 		p.Hintf("warning: callers of %s have been tracked for only %s; "+
-			"the rules may refuse infrequent or new callers that have not been seen yet", service, access.Period)
+			"any caller that was not seen in that time may be denied access", service, access.Period)
 	}
 	return nil
 }
@@ -126,7 +128,8 @@ func instanceProblems(a *api.ServiceAccess) []string {
 		problems = append(problems, problem+firstFew(a.Expired))
 	}
 	if n := slices.IndexFunc(a.NotReported, isFromOtherSite); n >= 0 {
-		const problem = "instances synced from site %s follow that site's rules; run 'muster access %s' there"
+		const problem = "instances synced from site %s use that site's access rules; " +
+			"run 'muster access %s' at that site"
 		problems = append(problems, fmt.Sprintf(problem, sitecopy.Site(a.NotReported[n]), a.Service))
 	}
 	return problems
@@ -139,13 +142,13 @@ func callerListGaps(a *api.ServiceAccess) (problems []string) {
 		problems = append(problems, problem+firstFew(a.WithoutIdentity))
 	}
 	if len(a.Exposed) > 0 {
-		const problem = "these instances accept any caller because their application listens on " +
-			"a non-loopback address (they also cannot be restarted while the rules are enforced): "
+		const problem = "these instances listen on a non-loopback address, so they accept any caller " +
+			"and will fail to restart once access rules are enforced: "
 		problems = append(problems, problem+firstFew(a.Exposed))
 	}
 	if notReported := slices.DeleteFunc(slices.Clone(a.NotReported), isFromOtherSite); len(notReported) > 0 {
-		const problem = "these instances have not reported their callers " +
-			"(they may have just started, or they may handle TLS themselves and ignore the rules): "
+		const problem = "these instances have not reported their callers, " +
+			"possibly because they just started or because they terminate TLS themselves and bypass the rules: "
 		problems = append(problems, problem+firstFew(notReported))
 	}
 	return problems

@@ -101,7 +101,8 @@ func tokenRevoke(p *cli.Program) *cobra.Command {
 leader rejects the token and closes its watches and long polls. Instances registered with the token remain registered
 until their leases expire.
 
-Use --old as the last step of a token rotation. It fails unless a newer token with the same name exists.`,
+To finish a token rotation, use --old NAME to revoke the old token. The command fails unless a newer token with the same
+name exists.`,
 		Example: `  muster token revoke 7083817c0a522cda
   muster token revoke --old shop`,
 		Args: func(cmd *cobra.Command, args []string) error {
@@ -140,8 +141,9 @@ func revokeOld(ctx context.Context, p *cli.Program, name string) error {
 	// The list has the tokens of a name from the oldest to the newest.
 	tokens := slices.DeleteFunc(list.Tokens, func(t api.Token) bool { return t.Name != name })
 	if len(tokens) < 2 {
-		return cli.WithStatus(cli.ExitNotFound, fmt.Errorf("nothing was revoked: found %s with this name; "+
-			"create the replacement token first, or check 'muster token list'", cli.CountOf(len(tokens), "token")))
+		return cli.WithStatus(cli.ExitNotFound, fmt.Errorf("nothing was revoked: "+
+			"expected an old token and its replacement, but found %s with this name; "+
+			"create the replacement first, or check 'muster token list'", cli.CountOf(len(tokens), "token")))
 	}
 	if newest := tokens[len(tokens)-1]; hasExpired(newest.ExpiresAt) {
 		return fmt.Errorf("%w: nothing was revoked because the newest token has expired; create a new one first",

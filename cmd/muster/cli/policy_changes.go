@@ -92,7 +92,7 @@ func (p *Program) HintIneffectiveShares(s Service, split registry.Split) {
 	if withShare == 0 && withoutShare > 0 {
 		p.Hintf("warning: versions with a 0%% share still receive traffic because no other version is healthy")
 	} else if withShare > 0 && unlistedHaveNoInstance {
-		p.Hintf("warning: the split leaves %g%% of traffic for unlisted versions, but none of them is healthy; "+
-			"all traffic goes to the listed versions", split.UnlistedShare())
+		p.Hintf("warning: all traffic goes to the versions listed in the split; "+
+			"no other version is healthy, so none can receive the remaining %g%%", split.UnlistedShare())
 	}
 }

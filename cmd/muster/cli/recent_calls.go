@@ -29,7 +29,7 @@ func (p *Program) RecentCalls(ctx context.Context, service string) []api.Service
 	if len(failing) == 1 {
 		p.Hintf("%s: %s; see 'muster calls %[1]s'", failing[0].Service, escape.Line(failing[0].Problem()))
 	} else if len(failing) > 1 {
-		p.Hintf("%d services have failing calls or instances; see 'muster calls'", len(failing))
+		p.Hintf("%d services have failing calls or failing instances; see 'muster calls'", len(failing))
 	}
 	return list.Services
 }

@@ -92,8 +92,8 @@ func ShowDrain(result *api.DrainResult) string {
 	text := strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
 	isNode := func(name string) bool { return strings.HasPrefix(name, drain.NodePrefix) }
 	if slices.ContainsFunc(result.Unconfirmed, isNode) {
-		text += "the count omits the watchers on each node listed above, " +
-			"because that node is unreachable or has just started\n"
+		text += "the nodes listed above are unreachable or have just started, " +
+			"so their watchers were not counted\n"
 	}
 	return text
 }

@@ -68,9 +68,9 @@ func describeEvent(e api.ClusterEvent) string {
 		case e.Cause == api.CauseTransferred:
 			return withReason(fmt.Sprintf("%s: %s transferred leadership", text, e.PreviousLeader), e.Reason)
 		case e.PreviousLeader == e.Node && e.Node != "":
-			return text + ", regaining the leadership it had lost"
+			return text + " (re-elected after losing leadership)"
 		case e.Cause == api.CauseLost:
-			return fmt.Sprintf("%s: previous leader %s was lost", text, e.PreviousLeader)
+			return fmt.Sprintf("%s: previous leader %s failed or lost quorum", text, e.PreviousLeader)
 		}
 		return text
 	case api.EventStarted:
@@ -82,7 +82,7 @@ func describeEvent(e api.ClusterEvent) string {
 		case api.CauseAfterStop:
 			return fmt.Sprintf("%s; it was stopped at %s", text, cli.LocalTime(e.LastSeen))
 		case api.CauseAfterCrash:
-			return fmt.Sprintf("%s; it never announced a shutdown and last responded at %s",
+			return fmt.Sprintf("%s; it had stopped without notice and last responded at %s",
 				text, cli.LocalTime(e.LastSeen))
 		}
 		return text

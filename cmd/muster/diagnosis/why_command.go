@@ -92,7 +92,7 @@ func runWhy(ctx context.Context, p *cli.Program, query apiclient.TransitionQuery
 		p.Hintf("no events found; check the name and the time range")
 	}
 	if begin := list.CompleteSince; begin != nil {
-		p.Hintf("the history is incomplete before %s because it reached a retention limit", cli.LocalTime(*begin))
+		p.Hintf("the history is incomplete before %s because a retention limit was reached", cli.LocalTime(*begin))
 	}
 	if list.Truncated {
 		p.Hintf("some older events were omitted; use --until or a higher --limit to see them")

@@ -33,9 +33,9 @@ func newQueryFlags() queryFlags {
 }
 
 func (q *queryFlags) addTo(flags *pflag.FlagSet) {
-	flags.StringArrayVar(&q.tags, "tag", nil, "select only instances with this `tag`; repeat to require several")
+	flags.StringArrayVar(&q.tags, "tag", nil, "select only instances with this `tag`; if repeated, all must match")
 	flags.StringVar(&q.zone, "zone", "", "select only instances in this zone")
-	flags.Var(q.metadata, "meta", "select only instances with this metadata; repeat to require several")
+	flags.Var(q.metadata, "meta", "select only instances with this metadata; if repeated, all must match")
 	flags.StringVar(&q.filter, "filter", "",
 		`select only instances that match an expression, such as '"v2" in tags and zone != "eu-1a"'`)
 }
@@ -164,7 +164,8 @@ the full values.`,
 			})
 		},
 	}
-	cmd.Flags().Var(&q.status, "status", "select instances with this status (default healthy and not in maintenance)")
+	cmd.Flags().Var(&q.status, "status",
+		"select instances with this status (by default, only healthy instances that are not in maintenance)")
 	q.addTo(cmd.Flags())
 	cli.AddConsistentFlag(cmd.Flags(), &q.consistent)
 	return cmd

@@ -31,7 +31,7 @@ func Policy(p *cli.Program) *cobra.Command {
 		Short: "Show or set a service's timeouts, retries and traffic split",
 		Long: `Show a service's policy, replace it from a YAML or JSON file, or delete it. If no service is given, list
 all policies. Policies are applied by the Go SDK and 'muster proxy'. After a change, the command waits up to 5 seconds
-for these callers to acknowledge it.
+for SDK clients and proxies to acknowledge the new policy.
 
 All fields are optional:
 
@@ -48,7 +48,7 @@ All fields are optional:
 Only an operator can change or delete the access rules. If the file omits the access field, the existing rules are
 kept. --delete does not remove rules that are being enforced; run 'muster enforce SERVICE off' first.
 
-To disable automatic rollouts, set auto_rollout to 0. Omitting the field or using --delete leaves them enabled.`,
+To disable automatic rollouts, set auto_rollout to 0. They stay enabled if you omit the field or use --delete.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),
@@ -193,7 +193,8 @@ func hintAccess(p *cli.Program, old *registry.Access, file json.RawMessage, now 
 func hintDeletedAccess(ctx context.Context, p *cli.Program, service string, old *registry.Access) {
 	switch {
 	case old.Enforced():
-		p.Hintf("the enforced access rules (%s) were kept; to allow all callers, run 'muster enforce %s off'",
+		p.Hintf("the access rules (%s) were kept because they are being enforced; "+
+			"to allow all callers, run 'muster enforce %s off'",
 			old, service)
 	case mayBeOperator(ctx, p):
 		p.Hintf("warning: the access rules (%s) were removed", old)

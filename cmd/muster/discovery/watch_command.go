@@ -75,7 +75,7 @@ func printChanges(ctx context.Context, p *cli.Program, client *apiclient.Client,
 		printEvent = newWatchTable(p.Stdout, p.Stderr, request.Services).add
 	}
 	reportInterruption := func(i apiclient.Interruption) {
-		fmt.Fprintf(p.Stderr, "muster: %s; continuing on %s\n", cli.ErrorMessage(i.Err), i.Next)
+		fmt.Fprintf(p.Stderr, "muster: %s; reconnecting to %s\n", cli.ErrorMessage(i.Err), i.Next)
 	}
 	for event, err := range apiclient.Watch(watching, client, request, reportInterruption) {
 		if err != nil {

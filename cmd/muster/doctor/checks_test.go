@@ -330,7 +330,7 @@ func TestServicesCAs(t *testing.T) {
 	for want, third := range map[string]*auth.ServicesStatus{
 		"the earliest expiry":           ca(99, "a", "a", "b"),
 		"the services CA on n3 expires": ca(9, "a", "a", "b"),
-		"rotating the CA":               ca(99, "b", "a", "b"),
+		"rotation":                      ca(99, "b", "a", "b"),
 		"mTLS may fail":                 ca(99, "b", "b"),
 		"n3 has no services CA":         nil,
 	} {

@@ -103,8 +103,8 @@ func (s *survey) checkQuorum() (f findings) {
 		f.add(Warning, "", count+": writes will fail if a single node is lost",
 			"Run three or five voters in production.")
 	case available < quorum:
-		f.add(Warning, "", count+": writes still succeed, but may fail at any time",
-			"Fix the failures in this report, and do not stop any nodes.")
+		f.add(Warning, "", count+": writes still succeed for now, but could start failing at any time",
+			"Fix the failures listed in this report. Do not stop any nodes in the meantime.")
 	case s.cluster.FailureTolerance == 0:
 		f.add(Warning, "", count+": writes will fail if one more voter is lost",
 			"Do not stop any nodes until all voters are available.")
@@ -140,7 +140,7 @@ func (s *survey) checkReplication() (f findings) {
 		}
 	}
 	healthy := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.Health != api.NodeHealthy })
-	return f.orOK("the Raft log is at index %d; nodes that are keeping up: %s", s.cluster.CommitIndex, names(healthy))
+	return f.orOK("the Raft commit index is %d; these nodes are keeping up: %s", s.cluster.CommitIndex, names(healthy))
 }
 
 func (s *survey) checkVersions() (f findings) {

@@ -85,5 +85,5 @@ func (s *survey) checkDiskSync() (f findings) {
 			f.add(Warning, n.ID, slow, advice)
 		}
 	}
-	return f.orOK("the slowest disk syncs a write in %s", slowest)
+	return f.orOK("fsync takes %s on the slowest disk", slowest)
 }

@@ -119,9 +119,9 @@ func (s *survey) compareServicesCAs() (f findings) {
 	case untrusted:
 		f.add(Failed, "", text, advice+" Until then, calls and health checks that use mTLS may fail.")
 	case differ:
-		f.add(Warning, "", text, advice+" If you are rotating the CA, copy the files before the next step.")
+		f.add(Warning, "", text, advice+" If a CA rotation is in progress, do this before continuing the rotation.")
 	case !anyCA && slices.ContainsFunc(s.tokens, func(t api.Token) bool { return len(t.Permissions.Identity) > 0 }):
-		f.add(Warning, "", "some tokens have the identity permission, but no node has a services CA",
+		f.add(Warning, "", "some tokens may request mTLS certificates, but no node has a services CA to issue them",
 			advice+" Run 'muster tls init' to create these files.")
 	}
 	return f

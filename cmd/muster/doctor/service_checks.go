@@ -47,8 +47,8 @@ func (s *survey) checkInstances() (f findings) {
 	}
 	if len(down) > 0 {
 		f.add(Warning, "", "no healthy instances of "+listOf(down),
-			fmt.Sprintf("Run 'muster why %s' to find the cause. If the instances are unhealthy only because "+
-				"their leases expired, proxies and SDK clients keep using the ones they have already discovered.",
+			fmt.Sprintf("Run 'muster why %s' to find the cause. If expired leases are the only problem, "+
+				"proxies and SDK clients continue to send traffic to the last known instances.",
 				down[0]))
 	}
 	return f.orOK("every registered service has a healthy instance or is in maintenance")
@@ -71,7 +71,7 @@ func (s *survey) checkWeights() (f findings) {
 			"through the Consul API, or set the weight of the other instances to 1."
 		f.add(Warning, "", problem+"; affected services: "+listOf(mixed), advice)
 	}
-	return f.orOK("no service mixes the default weights of Consul and Muster")
+	return f.orOK("no service has a mix of instances with weight 1 (Consul's default) and 100 (Muster's default)")
 }
 
 // checkCalls reports the services whose calls fail. It only warns: scripts use the exit status of
@@ -125,7 +125,7 @@ func (s *survey) checkSplits() (f findings) {
 	}
 	if more := len(f) - maxNamedServices; more > 0 {
 		f = f[:maxNamedServices]
-		f.add(Warning, "", fmt.Sprintf("additional services with an unfinished release: %d", more),
+		f.add(Warning, "", fmt.Sprintf("additional services with unfinished releases: %d", more),
 			"Run 'muster policy' to see all splits and automatic rollouts.")
 	}
 	return f.orOK("no unfinished releases")
@@ -185,6 +185,6 @@ func rejectedInstances(p *registry.Policy, instances []*registry.Instance) (prob
 		return "", ""
 	}
 	return "instances of a rejected version are running but receive no traffic: " + listOf(names),
-		fmt.Sprintf("Replace them with an accepted version or a fix, or stop them. If the rollback was a "+
+		fmt.Sprintf("Stop these instances, or redeploy them with a working version. If the rollback was a "+
 			"mistake, run 'muster rollout retry %s %s'.", p.Service, escape.Line(version))
 }

@@ -180,9 +180,9 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 		"address or network of a load balancer whose X-Forwarded-For header is trusted; can be repeated")
 	flags.Var((*cli.DomainNames)(&c.AllowedHosts), "allowed-host", cli.AllowedHostHelp)
 	flags.StringSliceVar(&c.Join, "join", nil,
-		"gossip addresses of other nodes; a new node uses only these addresses to join a cluster")
+		"gossip addresses of the nodes to join; a new node never joins a cluster through any other address")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
-		"form a new cluster once this many voters have discovered each other (default 1 without --join)")
+		"form a new cluster once this many voters have discovered each other (default 1 if --join is not set)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")
 	flags.DurationVar(&c.DeadAfter, "dead-after", time.Hour,
 		"how long a voter may be unreachable before it is demoted; a demoted node is promoted again when it returns")
@@ -193,13 +193,13 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 			"(default 256MiB or 5% of the disk, whichever is smaller)")
 	flags.IntVar(&c.RaftMultiplier, "raft-multiplier", 1, "scale factor for Raft timeouts on slow networks or disks")
 	flags.Var((*cli.Networks)(&c.CheckAllow), "check-allow",
-		"network that health checks may reach even if it is blocked by default; "+
-			"checks can use expect_body only in these networks; can be repeated")
+		"allow health checks to connect to this network, overriding the default blocklist; "+
+			"required for checks that use expect_body; can be repeated")
 	flags.Var((*cli.Networks)(&c.CheckDeny), "check-deny",
 		"network that health checks must not reach; overrides --check-allow; can be repeated")
 	flags.StringVar(&c.Zone, "zone", "", "zone of the node")
 	flags.StringVar(&c.Datacenter, "datacenter", "dc1", "data center of the node")
-	flags.Var(cli.KeyValues(c.Meta), "node-meta", "metadata of the node; can be repeated")
+	flags.Var(cli.KeyValues(c.Meta), "node-meta", "node metadata as key=value; can be repeated")
 
 	// Only tests need these flags, to get snapshots after a few writes.
 	flags.Uint64Var(&c.SnapshotThreshold, "snapshot-threshold", 0,

@@ -37,7 +37,8 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags.SortFlags = false
 	flags.StringVar(&f.dir, "dir", "pki", "directory containing the CA")
 	flags.StringArrayVar(&f.nodes, "node", nil,
-		"a node's name and its client-facing hostnames or IP addresses, as `NAME=HOST,...`; can be repeated")
+		"node to issue a certificate for, as `NAME=HOST,...`; "+
+			"each HOST is a hostname or IP address that clients connect to; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "cluster name to put in the certificates (default "+defaultCluster+")")
 	flags.Var((*cli.Lifetime)(&f.expires), "expires",
 		"certificate lifetime (default 90d for operators; node certificates last as long as the CA)")
@@ -77,8 +78,9 @@ func tlsInit(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "init --node NAME=HOST,... [--node ...]",
 		Short: "Create a CA and TLS directories for the nodes and the operator",
-		Long: `Create a certificate authority (CA), a TLS directory for each node, and one for the operator. Existing
-files are never overwritten. If you specify a node without hosts, its certificate is for the loopback interface.
+		Long: `Create a certificate authority (CA) and a TLS directory for each node and for the operator. Existing
+files are never overwritten. If --node gives only a name and no addresses, that node's certificate is valid only for
+the loopback interface.
 
 Copy each node's TLS directory to its machine and start the node with --tls-dir. Clients need only ca.crt. Keep ca.key
 off the nodes, because it can be used to issue operator certificates.
@@ -86,9 +88,11 @@ off the nodes, because it can be used to issue operator certificates.
 The CA and the node certificates are valid for ten years. The operator certificate is valid for 90 days, so use tokens
 for programs that run unattended.
 
-If every node has an IP address, each directory also contains configuration for that machine: muster.yaml for the node
-and client.env for the other systemd units. If you installed the deb or rpm package, copy the directory's contents to
-/etc/muster, start muster.service, and run 'muster cluster init' once.`,
+If you specify an IP address for every node, the command also writes two configuration files to each node's directory:
+muster.yaml configures the node, and client.env configures Muster's other systemd units on that machine.
+
+If you installed the deb or rpm package, copy the directory's contents to /etc/muster and start muster.service on each
+machine. Then run 'muster cluster init' once.`,
 		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
@@ -153,11 +157,11 @@ func tlsIssue(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "issue (--node NAME[=HOST,...] | --operator NAME | --services)",
 		Short: "Issue or renew a certificate",
-		Long: `Issue a certificate with a new key, and write both to the directory named after the node or operator.
-If you specify a node without hosts, the new certificate covers the same hosts as the old one.
+		Long: `Issue a new certificate and private key for a node or an operator. The files are written to DIR/NAME,
+where DIR is the value of --dir. To renew a node's certificate for the same hosts, use --node NAME and omit =HOST.
 
-The command also copies the current ca.crt from --dir into that directory. A node's directory additionally receives
-gossip.keys, services.crt and services.key. Nothing is written if the node would be unable to start with the new files.
+The command also copies the current ca.crt from DIR to DIR/NAME. For a node, it copies gossip.keys, services.crt and
+services.key as well. Nothing is written if the node would be unable to start with the new files.
 
 A running node picks up the new files within a second. The old certificate remains valid until it expires.
 
@@ -205,6 +209,7 @@ services.crt and services.key from --dir into every node's directory.`,
 	f.addTo(cmd, "the CA's cluster name")
 	cmd.Flags().StringArrayVar(&f.operators, "operator", nil,
 		"`NAME` of an operator to issue a certificate for; can be repeated")
-	cmd.Flags().BoolVar(&services, "services", false, "copy the services CA to every node's directory")
+	cmd.Flags().BoolVar(&services, "services", false,
+		"copy the CA that signs service certificates into each node's directory")
 	return cmd
 }

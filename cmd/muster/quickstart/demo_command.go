@@ -38,7 +38,7 @@ func Demo(p *cli.Program) *cobra.Command {
 		Long: `Run three server processes and a sample shop made up of eight services, all on the loopback interface.
 The services call each other through the SDK, and a status line shows live call statistics. All data is deleted on exit.
 
-By default, you can open the shop in a browser on port 7308. Its port is always the first node's HTTP port plus 8.
+You can open the shop in a browser. It listens on the first node's HTTP port plus 8 (7308 by default).
 
 Keys (also accepted from a pipe):
   k  kill the leader with SIGKILL; it restarts after 10 s

@@ -85,10 +85,10 @@ the second node's at 7310, and so on.`,
 	}
 	flags := cmd.Flags()
 	flags.IntVar(&d.nodes, "nodes", 3, "number of nodes")
-	flags.IntVar(&d.httpPort, "http-port", 7300, "HTTP port of the first node; 0 chooses free ports")
+	flags.IntVar(&d.httpPort, "http-port", 7300, "HTTP port of the first node; use 0 to pick a free port for each node")
 	cli.AllowZero(flags, "http-port")
 	flags.StringVar(&d.dataDir, "data-dir", "",
-		"directory for node data (default a temporary directory that is deleted on exit)")
+		"directory for node data (defaults to a temporary directory that is deleted on exit)")
 	flags.BoolVar(&d.secure, "secure", false, "run a secure cluster with TLS and tokens")
 	flags.Var((*cli.DomainNames)(&d.allowedHosts), "allowed-host", cli.AllowedHostHelp)
 	flags.Var((*cli.DomainNames)(&d.dnsDomains), "dns-domain", cli.DNSDomainHelp)

@@ -84,9 +84,9 @@ off, you must use 'muster enforce'.`,
 	}
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&arguments, "file", "f", nil,
-		"`file` to apply, a directory of .yaml, .yml or .json files, or - for standard input; can be repeated")
+		"`file` or directory to apply (.yaml, .yml or .json files); use - for standard input; can be repeated")
 	flags.BoolVar(&options.Prune, "prune", false,
-		"deregister instances that are no longer listed; affects only the owners named in the files")
+		"deregister instances that belong to a file's 'owner' but are missing from the files")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "print the changes without applying them")
 	flags.BoolVar(&remove, "remove", false,
 		"deregister all instances that belong to the owners named in the files")
@@ -100,8 +100,8 @@ func explainConflicts(conflicts []files.Conflict) error {
 		lines = append(lines, c.String())
 		lines = append(lines, howToTakeOver(c)...)
 	}
-	return fault.Conflictf("nothing was written; remove these conflicting entries, "+
-		"or take over the instances they conflict with:\n%s", strings.Join(lines, "\n"))
+	return fault.Conflictf("nothing was written because these entries conflict with existing instances; "+
+		"remove the entries or take over the instances:\n%s", strings.Join(lines, "\n"))
 }
 
 // howToTakeOver returns indented lines that explain how an entry can replace the instance it conflicts with.
@@ -113,8 +113,8 @@ func howToTakeOver(c files.Conflict) []string {
 	withoutGap := fmt.Sprintf("rerun the original 'muster register' command with --meta %s=%s and apply again",
 		registrar.OwnerKey, c.Entry.Instance.Metadata[registrar.OwnerKey])
 	if c.IsBetweenFiles() {
-		withoutGap = "remove the instance from the other owner's file, " +
-			"then apply both owners' files together with --prune"
+		withoutGap = "remove the instance from its current owner's file, " +
+			"then apply the old and new owners' files together with --prune"
 	}
 	if c.Other.ID != c.Entry.Instance.ID {
 		withoutGap = fmt.Sprintf("set the entry's id to %s, then %s", c.Other.ID, withoutGap)

@@ -39,7 +39,8 @@ check's own result changes.`,
 		},
 	}
 	cmd.Flags().StringVar(&report.Output, "output", "", "message explaining the reported status")
-	cmd.Flags().StringVar(&report.Check, "check", "", "name of the check to report on (default the instance itself)")
+	cmd.Flags().StringVar(&report.Check, "check", "",
+		"name of the health check to update; if omitted, the status applies to the instance itself")
 	return cmd
 }
 

@@ -58,8 +58,8 @@ func warnIfManaged(p *cli.Program, old, now *registry.Instance) {
 	hasValidLease := old.Lease != nil && !old.Expired
 	switch {
 	case owner != "" && owner != now.Metadata[registrar.OwnerKey]:
-		p.Hintf("warning: this instance was managed by %s and will no longer be updated or removed automatically; "+
-			"to return the instance to that owner, deregister it", owner)
+		p.Hintf("warning: this instance is no longer managed by %s, so it will not be updated or removed "+
+			"automatically; to restore automatic management, deregister the instance", owner)
 	case old.RegistrationID != "" && hasValidLease:
 		p.Hintf("warning: this instance is managed by a running process, which will soon revert this change; " +
 			"reconfigure that process or use 'muster maintenance'")
@@ -75,9 +75,9 @@ func Register(p *cli.Program) *cobra.Command {
 		Short: "Register or replace an instance",
 		Long: `Register or replace an instance.
 
-With --ttl, the instance becomes unhealthy unless it sends heartbeats. Add --keep to have this command stay in the
-foreground and send them. The command then also re-registers the instance if the registry loses it, and deregisters
-it on exit.
+With --ttl, the instance becomes unhealthy unless it sends heartbeats. With --keep, this command stays in the
+foreground and sends the heartbeats for the instance. It also re-registers the instance if the registration is lost,
+and deregisters the instance on exit.
 
 If a newer process registers the same ID while --keep is running, that process takes over the instance and this
 command exits with status 6.`,
@@ -126,8 +126,8 @@ func Deregister(p *cli.Program) *cobra.Command {
 With --drain, the command then waits for the service's clients to acknowledge the removal, so that you can stop the
 instance without failing any calls. It waits only for clients that support acknowledgments.
 
-The output lists any clients that did not acknowledge in time. An entry of the form node:NAME means that the clients
-of that registry node are unknown, because the node was unreachable or has just started.`,
+The output lists any clients that did not acknowledge in time. If a registry node is unreachable or has just
+started, its clients cannot be listed, so the output shows node:NAME in their place.`,
 		Example: `  muster deregister payments payments-1
   muster deregister payments payments-1 --drain 5s && kill $PID`,
 		Args:              cli.ExactArgs("SERVICE", "ID"),

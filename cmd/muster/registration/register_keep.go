@@ -107,9 +107,9 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 			return // The caller reports it.
 		case status.State == client.Superseded:
 			fmt.Fprintf(r.stderr, "muster: %s; "+
-				"the application will keep running unregistered until that process exits\n", status.Err)
+				"the application will keep running unregistered until the other process exits\n", status.Err)
 		case status.Err != nil && !failing:
-			fmt.Fprintf(r.stderr, "muster: failed to keep %s %s registered, retrying: %s\n",
+			fmt.Fprintf(r.stderr, "muster: failed to renew registration of %s %s, retrying: %s\n",
 				i.DisplayService(), i.ID, cli.ErrorMessage(status.Err))
 		case status.Err == nil && failing:
 			fmt.Fprintf(r.stderr, "muster: %s %s is registered again and heartbeats have resumed\n",

@@ -162,7 +162,7 @@ func (r *runFlags) announce(p *cli.Program, config proxy.Config) {
 			"to use mTLS, add --forward, or add --mtls if the application terminates mTLS itself\n", r.instance.Port)
 	}
 	if r.portForChild != 0 {
-		fmt.Fprintf(p.Stderr, "muster: the application must listen on port %d, which is passed to it in $PORT\n",
+		fmt.Fprintf(p.Stderr, "muster: the application must listen on port %d (available as $PORT)\n",
 			r.portForChild)
 	}
 }
@@ -241,8 +241,8 @@ func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, pro
 		fmt.Fprintf(p.Stderr, "muster: warning: the instance is not receiving traffic because it is %s\n", i.Problem())
 	}
 	if exposed := i.Metadata[api.ExposedKey]; exposed != "" {
-		fmt.Fprintf(p.Stderr, "muster: warning: the application is also listening on %s, so it will fail to start "+
-			"once access rules are enforced; %s\n", exposed, r.loopbackAdvice())
+		fmt.Fprintf(p.Stderr, "muster: warning: the application is also listening on %s, which bypasses mTLS "+
+			"and will prevent it from starting once access rules are enforced; %s\n", exposed, r.loopbackAdvice())
 	}
 }
 

@@ -154,7 +154,7 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.Lookup("deregister-after").Usage = "deregister the instance this long after its lease expires " +
 		"(default 72h)"
 	settings.Lookup("port").Usage = "port that clients connect to, or 0 to pick a free port; " +
-		"if omitted, nothing is registered"
+		"if omitted, the application is not registered"
 	settings.Lookup("zone").Usage = "zone that the instance runs in; the proxy prefers instances in this zone"
 	settings.BoolVar(&r.watchPort, "watch-port", true,
 		"keep the instance in discovery only while its port accepts TCP connections")
@@ -174,7 +174,7 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.StringVar(&r.forward, "forward", "",
 		"terminate mTLS on --port and forward connections to this loopback `address`; implies --identity")
 	settings.BoolVar(&r.allowPlain, "allow-plain", false,
-		"with --forward, also accept plaintext callers during a migration, until 'muster enforce' is run")
+		"accept plaintext connections as well as mTLS until access rules are enforced; requires --forward")
 	r.identity.AddTo(settings)
 }
 

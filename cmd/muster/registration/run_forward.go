@@ -58,8 +58,8 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 	isIP := net.ParseIP(instanceAddress) != nil
 	needed := loopbackFor(instanceAddress)
 	if isIP && needed.Is4() != application.Addr().Is4() {
-		return cli.Usagef("--forward %s and instance address %s must use the same IP version; otherwise, "+
-			"the application might trust remote callers as local; use --forward %s",
+		return cli.Usagef("--forward %s and instance address %s must use the same IP version, "+
+			"or the application could mistake remote callers for local ones; use --forward %s",
 			application, instanceAddress, netip.AddrPortFrom(needed, application.Port()))
 	}
 	return nil
@@ -67,13 +67,13 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 
 // describeAdmission says which callers get in through the forwarder.
 func (r *runFlags) describeAdmission() string {
-	text := fmt.Sprintf("port %d accepts only mTLS; any service may connect unless access rules are enforced for %s; "+
-		"to also accept plaintext during a migration, use --allow-plain",
+	text := fmt.Sprintf("port %d accepts only mTLS (use --allow-plain to also accept plaintext during a migration); "+
+		"any service may connect unless access rules are enforced for %s",
 		r.instance.Port, r.service)
 	if r.allowPlain {
 		text = fmt.Sprintf("port %d accepts both mTLS and plaintext (--allow-plain); "+
 			"anyone may connect unless access rules are enforced for %s; "+
-			"note that applications that use TLS or a server-first protocol are reachable only over mTLS",
+			"callers must still use mTLS if the application uses its own TLS or sends data first",
 			r.instance.Port, r.service)
 	}
 	if proxy.ForwardsFromLoopback {

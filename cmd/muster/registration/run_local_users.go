@@ -14,7 +14,7 @@ import (
 )
 
 // sharedProxyAdvice names the proxy that admits every local user.
-const sharedProxyAdvice = "run 'muster proxy --identity' separately (a standalone proxy accepts all local users)"
+const sharedProxyAdvice = "use a standalone 'muster proxy --identity', which accepts connections from all local users"
 
 // restrictToOwnUsers keeps other users of the machine from calling with the identity of the service.
 func (r *runFlags) restrictToOwnUsers(config *proxy.Config) error {

@@ -151,12 +151,13 @@ func describeStatus(s cluster.Status, site string) string {
 		return fmt.Sprintf("%s is served locally but cannot fail over: no instances are available in %s",
 			s.Service, site)
 	case cluster.Refused:
-		return fmt.Sprintf("%s cannot fail over: the sync refused to copy its instances from %s", s.Service, site)
+		return fmt.Sprintf("%s cannot fail over: none of its instances in %s can be copied", s.Service, site)
 	case cluster.Copied:
 		return fmt.Sprintf("%s has no healthy local instances and is served by %s", s.Service, remote)
 	case cluster.Down:
 		return fmt.Sprintf("%s has no healthy instances locally or in %s; check the service name", s.Service, site)
 	default:
-		return fmt.Sprintf("%s has an unknown status: failed to read its instances from %s", s.Service, site)
+		return fmt.Sprintf("%s has an unknown status because its instances could not be read from %s",
+			s.Service, site)
 	}
 }

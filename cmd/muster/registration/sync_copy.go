@@ -17,8 +17,8 @@ import (
 )
 
 const copyHelp = `
-The copied instances stay registered if the sync stops or the server at --from is unavailable. However, their leases
-expire within 15 minutes after the sync stops.
+If the server at --from becomes unavailable, the copied instances stay registered. If the sync itself stops, they remain
+available until their leases expire, which takes up to 15 minutes.
 
 For redundancy, you can run two identical syncs side by side. Syncs that read from different datacenters or clusters
 must use different values for NAME.`

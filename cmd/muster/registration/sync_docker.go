@@ -84,10 +84,10 @@ minutes. Restarts are safe: stopping the sync does not deregister the instances,
 
 func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.StringVar(&f.address, "address", "",
-		"address that callers use to reach this host (default the local address used to reach the nodes)")
+		"address that callers use to reach this host (detected from the route to the cluster by default)")
 	settings.StringVar(&f.hostName, "host-name", "",
-		"name that identifies this container engine as the owner of its instances; "+
-			"must be unique if a host runs several engines (default the engine's host name)")
+		"name of this container engine, recorded as the owner of the registered instances; "+
+			"must be unique among the engines on a host (default the engine's host name)")
 }
 
 // identify sets the name and the address of an engine, unless flags have set them.

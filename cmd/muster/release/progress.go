@@ -137,7 +137,7 @@ func showWarning(r api.Rollout) string {
 func Verdict(r api.Rollout) string {
 	verdict := r.State.Label()
 	if r.State == registry.RolloutSkipped {
-		verdict = "accepted without a comparison (skipped)"
+		verdict = "accepted without a comparison"
 	}
 	return paragraph(fmt.Sprintf("%s %s was %s:", r.Service, r.Version, verdict)) + "  " + paragraph(r.Message)
 }

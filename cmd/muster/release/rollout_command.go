@@ -38,11 +38,11 @@ func rolloutEnable(p *cli.Program) *cobra.Command {
 and form the baseline. An instance's version is taken from its 'version' metadata key.
 
 From then on, a rollout starts as soon as a new version has a healthy instance. The new version, called the canary,
-receives at most 5% of traffic for the first quarter of the rollout, and its normal share after that. The canary is
+receives at most 5% of traffic for the first quarter of the rollout. After that, the limit is lifted. The canary is
 rolled back if it crashes, fails more often than the baseline, or is twice as slow as the baseline.
 
 Muster does not start or stop instances. However, 'muster run' and the SDK do not report a canary instance as ready
-until its version is accepted, so a deployment tool that waits for readiness stops at a bad version.
+until its version is accepted. A deployment tool that waits for readiness therefore stops deploying a bad version.
 
 The command sets auto_rollout in the service's policy. It fails if the service has a manual split.`,
 		Example:           "  muster rollout enable payments",
@@ -86,8 +86,10 @@ func rolloutDisable(p *cli.Program) *cobra.Command {
 		Use:   "disable SERVICE",
 		Short: "Disable automatic rollouts",
 		Long: `Disable automatic rollouts. This ends any rollout in progress and discards the record of which versions
-were accepted or rejected. Instances that were waiting for their version to be accepted become ready. Every healthy
-instance then receives traffic again, including instances of rejected versions.`,
+were accepted or rejected.
+
+Afterward, all healthy instances receive traffic, even those running a rejected version. Instances no longer wait for
+their version to be accepted before they report that they are ready.`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -160,7 +162,8 @@ cluster outage.
 The exit status is 0 if the version is accepted, 1 if it is rejected, 3 if automatic rollouts are disabled, and 8 if the
 command times out or is interrupted.
 
-With -o json and no version, the command prints the latest rollout immediately and exits with 0, whatever its state.`,
+If you pass -o json without a version, the command does not wait. It prints the latest rollout and exits with
+status 0, regardless of the rollout's state.`,
 		Example: `  muster rollout status payments 2.4 --timeout 5m
   muster rollout status payments -o json`,
 		Args: func(cmd *cobra.Command, args []string) error {

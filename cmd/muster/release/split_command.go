@@ -33,8 +33,8 @@ traffic.
 The command changes only the shares that you specify, and leaves the rest of the policy as it is. It waits up to
 5 seconds for callers to acknowledge the change.
 
-If a version has no healthy instances, its share goes to the other versions. A version set to 0 receives no traffic
-unless no other version is healthy. The command fails if the split would leave every running version at 0, or if the
+If a version has no healthy instances, its share goes to the other versions. A version set to 0 receives traffic
+only if all other versions are down. The command fails if the split would leave every running version at 0, or if the
 service has automatic rollouts enabled.
 
 If no shares are given, the command shows the current split along with call statistics for the last minute.`,

@@ -33,8 +33,8 @@ type IdentityFlags struct {
 // AddTo adds --identity-dir and --identity-socket.
 func (f *IdentityFlags) AddTo(flags *pflag.FlagSet) {
 	flags.StringVar(&f.Dir, "identity-dir", "",
-		"directory in which to keep tls.crt, tls.key and ca.crt up to date, for use by other processes "+
-			"and after a restart (defaults to a location in systemd's $CACHE_DIRECTORY, if set)")
+		"directory for the current tls.crt, tls.key and ca.crt; the files are reused after a restart, "+
+			"and other processes can read them (defaults to a location in systemd's $CACHE_DIRECTORY, if set)")
 	flags.StringVar(&f.socket, "identity-socket", "",
 		"`path` of a Unix socket on which to serve the certificate over the SPIFFE Workload API")
 }
@@ -99,7 +99,7 @@ func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 		cancel()
 		switch {
 		case isRefusal(err):
-			return cli.HintIf(err, fault.ErrConflict, "to try identities locally, run 'muster dev --secure'")
+			return cli.HintIf(err, fault.ErrConflict, "to test mTLS locally, run 'muster dev --secure'")
 		case f.Dir == "":
 			return nil
 		case err == nil:
