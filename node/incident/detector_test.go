@@ -223,7 +223,9 @@ func TestCauses(t *testing.T) {
 			[]api.TryReport{works, fails("1", api.ResultServerError, 2), fails("", api.ResultNoInstance, 22)}, nil,
 		},
 		// Names that only the report has are left out.
-		"because connections were dropped": {[]api.TryReport{works, fails("shop", api.ResultBroken, 24)}, []string{"shop"}},
+		"because connections were dropped": {
+			[]api.TryReport{works, fails("shop", api.ResultBroken, 24)}, []string{"shop"},
+		},
 	} {
 		withCluster(t, func(c *cluster) {
 			c.register(service, "p2", "1")

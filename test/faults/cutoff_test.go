@@ -62,7 +62,7 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 			logged := len(follower.Log())
 			poll(t, func(ctx context.Context) error {
 				response, err := testcluster.Get(ctx, follower.HTTP+"/readyz")
-				if err == nil && !strings.Contains(string(response.Body), "the leader "+leader.Name) {
+				if err == nil && !strings.Contains(string(response.Body), "reach leader "+leader.Name) {
 					err = fmt.Errorf("%s says %s", follower.Name, response.Body)
 				}
 				return err
@@ -80,7 +80,7 @@ func TestFollowerThatIsCutOffFromTheLeader(t *testing.T) {
 			read := do(t, http.MethodGet,
 				follower.HTTP+api.PathInstance(service, "meanwhile")+"?wait=10ms&min_index="+response.Index(), "")
 			if read.Status != http.StatusGatewayTimeout ||
-				!strings.Contains(string(read.Body), "the leader "+leader.Name) {
+				!strings.Contains(string(read.Body), "reach leader "+leader.Name) {
 				t.Errorf("%s can't know its write, and returns %d %s, want 504 and the name of the leader",
 					follower.Name, read.Status, read.Body)
 			}

@@ -177,7 +177,7 @@ check_upgrade_and_removal() {
 	local process
 	process=$(unit MainPID)
 	inside sh -c "echo '# edited' >>/etc/muster/muster.yaml"
-	want 'Restart one node at a time.*The syncs still run' inside sh -c "$1"
+	want 'Restart one node at a time.*The syncs are still running' inside sh -c "$1"
 	want "^$process\$" unit MainPID
 	want '^enabled' unit UnitFileState
 	want '# edited' inside cat /etc/muster/muster.yaml
@@ -203,7 +203,7 @@ check_cluster() {
 	inside systemctl enable muster
 	inside systemctl stop multi-user.target
 	inside systemctl start multi-user.target
-	await '1 of the 3 expected voters' unit StatusText
+	await '1 of 3 expected voters' unit StatusText
 	want '^activating' unit ActiveState
 	want '^infinity' unit TimeoutStartUSec
 
