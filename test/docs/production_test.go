@@ -171,7 +171,7 @@ func (team *team) killJobOfBadVersion() {
 	team.startJob()
 	team.must("kill -KILL -$job")
 	team.expect(deploy+"shop"+withStatus, "app1: restarting ... waiting for another deploy ... "+
-		"is rejected: ... 'muster rollout retry shop ... failed; rolled back to ... "+stoppedAtApp1)
+		"was rejected: ... 'muster rollout retry shop ... failed; rolled back to ... "+stoppedAtApp1)
 	team.expect(startsAfterApp1, before)
 	team.wantOnlyVersion(team.latest)
 	team.t.Logf("the bad version has failed %d orders", team.visitors.forgive(badOrder))
