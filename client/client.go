@@ -48,7 +48,7 @@ var (
 	ErrUnreachable = errors.New("client: no node is responding")
 
 	// ErrClusterReset is reported by a watch after the cluster has been restored from older data or
-	// replaced by another cluster. The watch's next snapshot may contain older data than its last.
+	// replaced by another cluster. The next snapshot may be older than the previous one.
 	ErrClusterReset = errors.New("client: cluster was restored from older data or replaced")
 
 	// ErrTooManyServices is returned when the client has reached the limit on the number of
@@ -154,8 +154,8 @@ func New(config Config) (*Client, error) {
 // [ErrClosed], and any pending dials and requests are canceled. Close does not deregister
 // instances; their leases simply expire. To deregister an instance, use [Registration.Close].
 //
-// Stop sending traffic to discovered instances before calling Close, because a draining instance
-// does not wait for closed clients. The returned error is always nil.
+// Finish all calls to discovered instances before calling Close. Once the client is closed, an
+// instance that is shutting down no longer waits for those calls. Close always returns nil.
 func (c *Client) Close() error {
 	c.endWatch()
 	c.cache.mu.Lock() // so that Listener starts no goroutine after this
@@ -171,7 +171,7 @@ func (c *Client) Close() error {
 // packages lb, mesh and grpcresolver.
 func (c *Client) Logger() *slog.Logger { return c.config.Logger }
 
-// UsesTLS reports whether the client connects to the nodes over TLS, as a secure cluster requires.
+// UsesTLS reports whether the client connects to the registry nodes over TLS.
 func (c *Client) UsesTLS() bool { return c.calls.UsesTLS() }
 
 // callTracer records the calls of the application.

@@ -29,9 +29,9 @@ type Config struct {
 	// The scheme defaults to HTTP, or to HTTPS if CAFile or TLSDir is set. An address may also
 	// point to a load balancer and include a path prefix, as in https://tools.example/muster.
 	//
-	// To spread the load of watches, list all the nodes that should serve them, including read
-	// replicas. The client discovers unlisted nodes automatically, but sends watches to them only
-	// if the listed nodes fail.
+	// The client discovers the other nodes automatically, but uses them for watches only if the
+	// listed nodes fail. To spread watches across the cluster, list every node, including read
+	// replicas.
 	//
 	// If Addrs is empty, the client uses the comma-separated list in the MUSTER_ADDR environment
 	// variable, or 127.0.0.1:7300 if that is not set.
@@ -59,11 +59,12 @@ type Config struct {
 	// and MUSTER_TLS_DIR environment variables.
 	CAFile, TLSDir string
 
-	// Identity is the service name that this application presents in mTLS connections, both as a
-	// caller and as a server; see docs/guides/mutual-tls.md. It requires a secure cluster and a
-	// token with the identity permission. The client obtains and renews the certificate
-	// automatically. Packages mesh and grpcresolver use it for outgoing calls, and
-	// [Client.Listener] uses it for incoming connections.
+	// Identity is the service name in this application's mTLS certificate. Setting it requires a
+	// secure cluster and a token with the identity permission. See docs/guides/mutual-tls.md.
+	//
+	// The client obtains and renews the certificate automatically. The mesh and grpcresolver
+	// packages present the certificate on outgoing calls, and [Client.Listener] presents it on
+	// incoming connections.
 	Identity string
 
 	// IdentityDir is the directory where the client stores tls.crt, tls.key and ca.crt for its
@@ -77,14 +78,17 @@ type Config struct {
 	// requires Identity to be set.
 	RejectPlaintext bool
 
-	// Name identifies this client to the registry. If the client fails to acknowledge a drain,
-	// [DrainError] reports it under this name. Name must be at most 128 bytes long. The default is
-	// built from the host name, the process ID and a random suffix.
+	// Name identifies this client to the registry, for troubleshooting. For example, when an
+	// instance drains, [DrainError] lists the names of the clients that did not acknowledge its
+	// removal.
+	//
+	// Name must be at most 128 bytes long and must not start with "node:". The default consists of
+	// the host name, the process ID and a random suffix.
 	Name string
 
-	// Caller is this application's name in the registry's lists of callers and watchers. It must be
-	// a valid service name. If Caller is empty, the client uses the first available value from this
-	// list:
+	// Caller is the name of this application. The registry uses it to show who is calling or
+	// watching each service. It must be a valid service name. The default is the first of the
+	// following that is available:
 	//
 	//   - Identity
 	//   - the name of the first service that the client registers
@@ -111,8 +115,8 @@ type Config struct {
 	Logger *slog.Logger
 
 	// TracerProvider is used to record a span for each call that contacts a node. Heartbeats and
-	// watches are not traced. If it is nil, the client uses the global OpenTelemetry provider,
-	// which records nothing until the application configures it.
+	// watches are not traced. The default is the global OpenTelemetry provider, which records
+	// nothing unless the application has configured one.
 	TracerProvider trace.TracerProvider
 
 	// TLSConfig is the TLS configuration for HTTPS addresses. Use it, for example, to supply your

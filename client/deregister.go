@@ -27,9 +27,9 @@ const closeTimeout = 10 * time.Second
 // nil.
 func (r *Registration) Close(ctx context.Context) error { return r.close(ctx, nil) }
 
-// CloseAfterExit is like [Registration.Close], but also records the exit status of the instance's
-// process in the registry's history. It is intended for supervisors whose child process exited
-// without being asked to stop. If exit is invalid, CloseAfterExit does nothing and returns a
+// CloseAfterExit is like [Registration.Close], but also records a process exit status in the
+// registry's history. A supervisor should call it when the supervised process exits unexpectedly.
+// If the exit argument is invalid, CloseAfterExit does nothing and returns a
 // [registry.InvalidError].
 func (r *Registration) CloseAfterExit(ctx context.Context, exit registry.Exit) error {
 	if err := exit.Validate(); err != nil {

@@ -15,17 +15,17 @@ import (
 // excluded. Discover ignores the traffic split in the service's policy; use package lb to honor it.
 //
 // The first call for a service starts a watch and waits for the instances to arrive. Later calls
-// are served from the cache; see [Config.Linger]. The result normally reflects the client's own
-// writes.
+// are served from the cache; see [Config.Linger].
 //
-// If no node responds, Discover returns the cached instances, and [Client.Age] reports how old they
-// are. If the cache does not yet reflect one of the client's own writes, Discover tries every node
-// before falling back to the cache.
+// The result normally includes every change that this client has made. If no node responds,
+// Discover falls back to the cached instances, which may be stale; [Client.Age] reports their age.
+// Discover returns a result that is missing this client's changes only if all nodes are
+// unreachable.
 //
 // Discover returns [registry.ErrServiceNotFound] if the service has no instances, and
 // [registry.ErrNoHealthyInstances] if none of them is healthy. If the context deadline or
-// [Config.Timeout] expires first, the error matches [context.DeadlineExceeded] and includes the
-// most recent node failure.
+// [Config.Timeout] expires while Discover is waiting for the instances, the error matches
+// [context.DeadlineExceeded]. If all nodes were unreachable, it also describes the last failure.
 //
 // The caller may modify the returned slice, but not the maps and slices within the instances, which
 // are shared.
@@ -100,9 +100,9 @@ func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query)
 	return valuesOf(response.Body.Instances), nil
 }
 
-// Age returns how long ago the client last confirmed that its cached data for a service was up to
-// date. The age is normally a few seconds, as long as the nodes are responding. The second result
-// is false if the service is not cached.
+// Age returns the time since the cached data for a service was last confirmed to be current. The
+// age is normally a few seconds while the nodes are responding. The boolean result is false if the
+// service is not cached.
 func (c *Client) Age(service string) (time.Duration, bool) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()
@@ -112,8 +112,8 @@ func (c *Client) Age(service string) (time.Duration, bool) {
 	return 0, false
 }
 
-// ReadOption filters the instances returned by [Client.DiscoverWith] or sets the consistency of the
-// read.
+// ReadOption configures a call to [Client.DiscoverWith]. Options can filter the instances or set
+// the consistency level.
 type ReadOption func(*readOptions)
 
 type readOptions apiclient.Query
@@ -122,8 +122,8 @@ type readOptions apiclient.Query
 // completed before the call. The node must contact the leader, so the read requires a quorum.
 func Linearizable() ReadOption { return func(q *readOptions) { q.Linearizable = true } }
 
-// MaxStale limits how stale the result may be. For example, with an age of 5 seconds, a node serves
-// the read only if it was known to be up to date with the leader within the last 5 seconds.
+// MaxStale sets the maximum age of the result. A node rejects the read if its data may be further
+// behind the leader than this limit. Zero means no limit.
 func MaxStale(age time.Duration) ReadOption { return func(q *readOptions) { q.MaxStale = age } }
 
 // Tag selects instances that have the given tag. If it is used more than once, an instance must

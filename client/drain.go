@@ -43,17 +43,17 @@ func (e *DrainError) Error() string {
 // Unwrap returns e.Err.
 func (e *DrainError) Unwrap() error { return e.Err }
 
-// Drain takes the instance out of service gracefully. It stops the heartbeats and deregisters the
-// instance. It then waits for the clients that are watching the service to acknowledge the change.
-// Once Drain succeeds, clients that use this package no longer pick the instance. Drain does not
-// wait for watchers that do not use acknowledgements.
+// Drain takes the instance out of service gracefully. It stops sending heartbeats, deregisters the
+// instance, and waits for the clients that are watching the service to acknowledge the change. Once
+// Drain succeeds, clients that use this package no longer pick the instance. Other clients are
+// covered only if they have enabled acknowledgements on their watches.
 //
 // Earlier calls may still be in flight, so shut the server down gracefully after Drain returns.
 //
 // Drain gives up when ctx is done or after one minute. If a node fails, Drain fails over to
-// another. A [*DrainError] means that the instance was deregistered, but some clients did not
-// acknowledge the change. After any other error, the instance may still be registered, and Drain or
-// Close may be called again.
+// another. A [*DrainError] means that the instance was deregistered, but some clients may still be
+// using it. After any other error, the instance may still be registered, and Drain or Close may be
+// called again.
 func (r *Registration) Drain(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, api.MaxDrain)
 	defer cancel()

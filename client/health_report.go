@@ -10,15 +10,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Report sets the self-reported health of the instance. An instance that reports
-// [registry.Unhealthy] stays registered but is excluded from discovery. Report blocks until the
-// registry accepts the report or ctx is done; see also [Config.Timeout].
+// Report tells the registry whether the application considers this instance healthy. An instance
+// that is reported as [registry.Unhealthy] stays registered but is excluded from discovery.
 //
-// The client resends the latest report whenever it re-registers the instance. If another process
-// takes over the instance, the report no longer applies.
+// Report blocks until the registry accepts the status or ctx is done. If ctx has no deadline,
+// [Config.Timeout] applies. Even after Report returns an error, the client keeps retrying in the
+// background until the registration or the client is closed. An invalid report is not retried.
 //
-// If Report fails, the client keeps retrying in the background until the registration or the client
-// is closed. Invalid reports are not retried.
+// The client resends the latest status whenever it re-registers the instance. The status does not
+// carry over to another process that takes over the instance.
 func (r *Registration) Report(ctx context.Context, status registry.Status, output string) (err error) {
 	g, name := r.owner.group, r.owner.name
 	ctx, end := g.tracer.start(ctx, "muster.Report", name.Service, name.ID)

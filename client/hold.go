@@ -18,24 +18,25 @@ type HoldError struct {
 	State   registry.RolloutState // [registry.RolloutRunning] or [registry.RolloutRolledBack]
 
 	// Pending reports whether the instance can still become ready without operator intervention. If
-	// so, a supervisor should keep waiting. Pending is true if the instance is healthy and one of
-	// the following applies:
+	// so, a process supervisor should keep waiting. Pending is true for a healthy instance in two
+	// cases:
 	//
-	//   - The instance runs the canary version.
-	//   - The instance runs a rejected version, and the baseline has no healthy instances. The
-	//     instance may then be needed as a last resort.
+	//   - Its version is the canary and is still being evaluated.
+	//   - Its version was rejected, but no accepted version has a healthy instance. Muster falls
+	//     back to the rejected version if that remains true for [registry.RolloutGracePeriod].
+	//
+	// Pending is false if the registry refuses the client's credentials.
 	Pending bool
 
-	// Elapsed and Duration report the rollout's progress: the time completed so far, and the total
-	// time required. They are set only if the instance is healthy and is running the canary
-	// version.
+	// Elapsed is how long the canary has been evaluated so far, and Duration is how long the full
+	// evaluation takes. Both are zero unless the instance is healthy and runs the canary version.
 	Elapsed, Duration time.Duration
 
 	detail string
 }
 
-// Error returns a message that explains why the instance is not ready. The message does not include
-// the rollout's progress, and therefore changes only when the reason does.
+// Error explains why the instance is not ready. The message omits Elapsed and Duration, so it stays
+// the same as long as the reason does.
 func (e *HoldError) Error() string {
 	text := fmt.Sprintf("%s %s is the canary and is waiting to be accepted or rejected", e.Service, e.Version)
 	if e.State == registry.RolloutRolledBack {

@@ -17,13 +17,13 @@ const cachedNodesWait = 3 * time.Second
 // a container with published ports, configure the address explicitly instead. If the address can
 // change, see [Client.AwaitAddressChange].
 //
-// LocalAddress returns a loopback address only if the whole cluster runs on loopback. If
-// [Config.Addrs] contains only loopback addresses, LocalAddress asks the cluster for the nodes'
-// advertised addresses. It then returns the source address for reaching those nodes.
+// If [Config.Addrs] contains only loopback addresses, LocalAddress fetches the addresses that the
+// nodes advertise and uses those instead. The result is therefore a loopback address only if the
+// whole cluster runs on loopback.
 //
-// The cluster's answer is cached in memory and in [Config.CacheFile]. If a later request fails or
-// takes more than 3 seconds, the cached answer is used. Without a cached answer, LocalAddress waits
-// for the request to complete and returns an error if it fails.
+// The advertised addresses are cached in memory and in [Config.CacheFile]. LocalAddress falls back
+// to the cache if fetching them fails or takes more than 3 seconds. When nothing is cached, the
+// 3-second limit does not apply and a failed fetch is an error.
 func (c *Client) LocalAddress(ctx context.Context) (string, error) {
 	return apiclient.LocalAddress(ctx, c.config.Addrs, c.advertisedAddresses)
 }

@@ -70,9 +70,11 @@ func CallerOf(r *http.Request) string {
 	return CallerAt(local)
 }
 
-// CallerAt returns the identity of the caller on a connection accepted from a [Client.Listener].
-// The argument must be the value returned by the connection's LocalAddr method. HTTP handlers can
-// use [CallerOf] instead.
+// CallerAt is like [CallerOf], but for servers that do not use HTTP. It returns the name of the
+// service that opened a connection to a [Client.Listener].
+//
+// Pass conn.LocalAddr(), not the remote address: the listener stores the caller's name in the local
+// address of each connection.
 func CallerAt(local net.Addr) string { return mtls.CallerAt(local) }
 
 // followRules passes the access rules to the listeners until ctx ends.

@@ -17,9 +17,9 @@ import (
 // DefaultTTL is the lease TTL used when neither the instance nor [WithTTL] specifies one.
 const DefaultTTL = 15 * time.Second
 
-// DefaultDeregisterAfter is the default time between the expiry of an instance's lease and its
-// automatic deregistration. An instance that crashes on Friday is therefore still listed on Monday.
-// To use a different value, set it in the instance's lease or pass [WithDeregisterAfter].
+// DefaultDeregisterAfter is how long an instance stays registered by default after its lease
+// expires. The value is three days, so that operators have time to notice a crashed instance. To
+// override it, pass [WithDeregisterAfter] or set DeregisterAfter in the instance's lease.
 const DefaultDeregisterAfter = 72 * time.Hour
 
 // RegisterOption configures a call to [Client.Register].
@@ -37,8 +37,8 @@ func WithTTL(ttl time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.TTL = registry.Duration(ttl) }
 }
 
-// WithDeregisterAfter sets how long the instance stays registered after its lease expires, as
-// happens when the process crashes. Zero means [DefaultDeregisterAfter]. The maximum is one year.
+// WithDeregisterAfter sets how long the instance stays registered after its lease expires, for
+// example after a crash. If d is zero, [DefaultDeregisterAfter] is used. The maximum is one year.
 func WithDeregisterAfter(d time.Duration) RegisterOption {
 	return func(o *registerOptions) { o.lease.DeregisterAfter = registry.Duration(d) }
 }
@@ -50,9 +50,9 @@ func InBackground() RegisterOption {
 	return func(o *registerOptions) { o.background = true }
 }
 
-// AsStandby is like [InBackground], but never replaces another client's registration of the same
-// instance. Instead, the new [Registration] waits in the [Superseded] state until the other client
-// is gone.
+// AsStandby is like [InBackground], but does not take over an instance that another client has
+// already registered. In that case, the new [Registration] waits in the [Superseded] state until
+// the other client gives up the instance or stops sending heartbeats.
 func AsStandby() RegisterOption {
 	return func(o *registerOptions) {
 		o.background = true
@@ -62,21 +62,20 @@ func AsStandby() RegisterOption {
 
 // Register registers an instance and keeps it registered until [Registration.Close] or
 // [Registration.Drain] is called. The client sends heartbeats in the background. If the instance
-// goes missing from the registry or is overwritten, the client registers it again.
+// disappears from the registry or its definition is modified there, the client registers it again.
 //
-// Register blocks until the registration is acknowledged, retrying until ctx is done. If it returns
-// an error, the client rolls back any write that may have been applied. An application that must be
-// able to start while the registry is down should use [InBackground].
+// Register retries until the registry acknowledges the registration or ctx is done. If Register
+// returns an error, the client rolls back any write that may have been applied. To let an
+// application start while the registry is down, use [InBackground].
 //
 // Calling Register again with the same service and ID updates the instance and returns the same
 // [Registration]. If the update fails, the previous definition stays in effect.
 //
-// If another client later registers the same service and ID, that client takes over the instance.
-// The registry tells the two apart by [registry.Instance.RegistrationID], which is set
-// automatically. After a takeover, the original Registration enters the [Superseded] state, and
-// calling Register again returns [registry.ErrSuperseded]. The original client reclaims the
-// instance as soon as the other client deregisters it, or one TTL after the other client's lease
-// expires.
+// If a second client registers the same service and ID, it takes over the instance; see
+// [registry.Instance.RegistrationID]. The first client's Registration then enters the [Superseded]
+// state, and registering the instance again returns [registry.ErrSuperseded]. The first client
+// reclaims the instance automatically when the second client deregisters it. If the second client's
+// lease expires instead, the first client waits one more TTL before reclaiming the instance.
 func (c *Client) Register(
 	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
 ) (_ *Registration, err error) {

@@ -37,8 +37,8 @@ var (
 	// ErrNotRegistered indicates that the instance was missing from the registry.
 	ErrNotRegistered = errors.New("instance is no longer registered")
 
-	// ErrOverwritten indicates that the instance was overwritten in the registry with a different
-	// definition.
+	// ErrOverwritten indicates that the instance in the registry was replaced and no longer matches
+	// what this client registered.
 	ErrOverwritten = errors.New("instance was overwritten by a different registration")
 )
 
@@ -79,9 +79,9 @@ func newRegistration(o *owner) *Registration {
 	}
 }
 
-// Instance returns a copy of the registered instance, which the caller may modify. The copy
-// reflects what the registry stored at the last successful registration. If no registration has
-// succeeded yet, it reflects the instance passed to [Client.Register].
+// Instance returns a copy of the instance as it was stored by the last successful registration. If
+// no registration has succeeded yet, the copy is based on the instance passed to [Client.Register].
+// The caller may modify the result.
 func (r *Registration) Instance() registry.Instance {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -17,9 +17,10 @@ import (
 // service does not exist, the snapshot has no instances but may still have a policy. A slow
 // consumer may miss intermediate snapshots, but always receives the latest one.
 //
-// The first snapshot normally reflects all of this client's earlier writes. If no node responds
-// within a second, the first snapshot comes from the cache. If the cache does not yet reflect those
-// writes, Watch uses it only after trying every node.
+// The first snapshot normally includes every change that this client has made. If the service is
+// cached and no fresh snapshot arrives within a second, Watch starts with the cached snapshot. The
+// exception is a cached snapshot that is missing one of this client's changes: Watch yields it only
+// if all nodes are unreachable.
 //
 // Watch may also yield the following errors, none of which ends the iteration:
 //
@@ -30,14 +31,17 @@ import (
 //   - [ErrTooLarge] if the service exceeds the client's size limit.
 //   - [ErrClusterReset] if the next snapshot may be older than the previous one.
 //
-// After [Client.Close], the watch ends with [ErrClosed].
+// The following errors end the iteration:
 //
-// Handle each snapshot promptly, because [Registration.Drain] waits for watchers to acknowledge
-// that the instance was removed. The client acknowledges a snapshot when the consumer asks for the
-// next one.
+//   - [registry.ErrInvalid] if the service name is invalid.
+//   - [ErrTooManyServices] if the client is already watching too many services.
+//   - [ErrClosed] if the client is closed.
 //
-// All of a client's watches share one stream, so a slow consumer also delays drains of the other
-// watched services. The stream fails over between nodes without missing changes.
+// Handle each snapshot promptly. The client acknowledges a snapshot only when the consumer asks for
+// the next one, and [Registration.Drain] waits for that acknowledgement. All of a client's watches
+// share one stream, so a slow consumer also delays drains of the other watched services.
+//
+// If a node fails, the watch continues on another node without missing changes.
 func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
 	service = registry.FoldName(service)
 	return func(yield func(registry.Snapshot, error) bool) {

@@ -54,16 +54,16 @@ func (c *Client) acknowledge(ctx context.Context) {
 	}
 }
 
-// DelayAcknowledgement gives you time to finish in-flight calls to an instance that is shutting
-// down.
+// DelayAcknowledgement makes a draining instance wait while you finish your in-flight calls to it.
 //
-// A draining instance waits for its watchers to acknowledge that it was removed. By default, the
-// client acknowledges a snapshot as soon as your [Client.Watch] loop asks for the next one. If you
-// call DelayAcknowledgement inside the loop, the acknowledgement is postponed until you call the
-// returned function. The loop can keep running in the meantime.
+// During a drain, the instance deregisters and then waits for watching clients to acknowledge its
+// removal. Normally, the client sends this acknowledgement as soon as your [Client.Watch] loop has
+// handled the change and asks for the next snapshot. To postpone the acknowledgement, call
+// DelayAcknowledgement inside the loop, and call the returned function when you are ready. The loop
+// can keep running in the meantime.
 //
-// Call the returned function within a few seconds. Until then, the client cannot acknowledge later
-// changes to any service.
+// Keep the delay to a few seconds, because it also holds up the acknowledgement of later changes to
+// every service.
 func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()

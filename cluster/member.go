@@ -6,8 +6,10 @@
 //	consensus   replicates a log of commands with Raft
 //	membership  decides which nodes are members
 //
-// These components are unaware of services and instances. Call [New] to open the data files and the
-// peer port, register the handlers for peer RPCs, and then call [Member.Start].
+// These components are unaware of services and instances.
+//
+// To start a member, first call [New], which opens the data files and the peer port. Then register
+// your handlers for peer RPCs and call [Member.Start].
 //
 // This package is part of the Muster server. It is not a stable API.
 package cluster

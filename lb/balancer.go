@@ -141,8 +141,10 @@ func (s *serviceState) addEvent(e Event) {
 type Query struct {
 	// Key is an optional affinity key, such as a user ID. If traffic is split between versions,
 	// calls with the same key go to the same version. With the "rendezvous" strategy, they also go
-	// to the same instance. If Key is empty and the policy configures a sticky header or cookie,
-	// that value is read from Header and used as the key.
+	// to the same instance.
+	//
+	// If Key is empty and the service's policy names a sticky header or cookie, the balancer uses
+	// the value of that header or cookie as the key.
 	Key string
 
 	Tried *Tried // instances to exclude; may be nil
@@ -156,23 +158,25 @@ type Query struct {
 	Tag string
 
 	// Stream marks a long-lived call, such as a stream or a long poll. The balancer does not
-	// measure the latency of streams. When choosing an instance for a non-streaming call, the
-	// balancer does not count open streams as load.
+	// measure the latency of streams. Because open streams are usually idle, they count toward an
+	// instance's load only when the balancer selects an instance for another stream.
 	Stream bool
 
-	// Dial indicates that the call opens a connection, such as a TCP connection to a database. Set
-	// Stream as well. An ordinary stream counts as successful once it has been open for
-	// [MinResponseWait], but a dial stays pending until you report its outcome with
-	// [Call.ResponseStarted] or [Call.Done].
+	// Dial marks a call that opens a long-lived connection, such as a TCP connection to a database.
+	// It has no effect unless Stream is also set.
+	//
+	// A half-open circuit breaker normally assumes that a stream has succeeded after
+	// [MinResponseWait]. With Dial set, the breaker instead waits for the caller to report the
+	// outcome with [Call.ResponseStarted] or [Call.Done].
 	Dial bool
 
-	// Header holds the request headers and may be nil. Depending on the service's
-	// [registry.Policy], the balancer uses them for sticky routing and for pinning a request to a
-	// version.
+	// Header holds the request headers. It may be nil. The balancer reads the headers only if the
+	// service's [registry.Policy] configures sticky routing or version pinning.
 	Header http.Header
 
-	// Untrusted marks a request from an untrusted client. The balancer does not let such a request
-	// choose a version by setting a header.
+	// Untrusted indicates that the request comes from an untrusted client. For such a request, the
+	// balancer ignores [registry.Policy.PinHeader], so the client cannot ask for a specific version
+	// of the service.
 	Untrusted bool
 
 	// Baseline restricts the call to the baseline versions, excluding any canary. See
@@ -212,9 +216,9 @@ type Service struct {
 	name     string
 }
 
-// SetSnapshot replaces the service's instances and policy. It is intended for balancers that have
-// no source. The snapshot takes effect before SetSnapshot returns, and must not be modified
-// afterwards.
+// SetSnapshot replaces the service's instances and policy with those in snapshot. Use it with a
+// balancer that was created without a [Source]. The change takes effect before SetSnapshot returns.
+// The caller must not modify the snapshot afterwards.
 func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 	snapshot.Next = nil // There is no source to ask for the next snapshot.
 	if current, err := s.balancer.sessionOf(s.name); err == nil {
@@ -230,16 +234,19 @@ func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 //
 // A returned error matches one of the following:
 //
-//   - [registry.ErrServiceNotFound] or [registry.ErrNoHealthyInstances], if the source reports no
-//     instances or no healthy ones.
-//   - [ErrAllTried], if the query excludes every instance.
+//   - [registry.ErrServiceNotFound], if the source reports no instances.
+//   - [registry.ErrNoHealthyInstances], if no healthy instance matches the query.
+//   - [registry.ErrInvalid], if [Query.Filter] is invalid.
+//   - [ErrAllTried], if every eligible instance is already in [Query.Tried].
 //   - [breaker.ErrOpen], if the circuit breakers reject the call.
 //   - [ErrClosed], if the balancer is closed.
-//   - The context's error, if ctx is done.
+//   - The context's error or the source's error, if the wait ends before the instances are loaded.
 //
-// ErrOpen normally applies only to retries: the first attempt of a call is allowed even if every
-// circuit breaker is open. The exception is when connections to all instances are timing out. The
-// balancer then allows one attempt at a time per instance and rejects the rest with ErrOpen.
+// Normally, only retries fail with ErrOpen. The first attempt of a call goes ahead even if every
+// circuit breaker is open.
+//
+// There is one exception. If connections to all instances are timing out, the balancer limits
+// concurrent attempts so that they do not pile up. A first attempt can then also fail with ErrOpen.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	c, err := s.balancer.candidatesOf(ctx, s.name)
 	if err != nil {

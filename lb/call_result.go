@@ -14,16 +14,17 @@ type Result int8
 
 // These are the possible results of a call.
 //
-// A timeout ([TimedOut] or [Expired]) normally counts as a [Failure]. However, if the instance
-// responded to other calls while this call was waiting, the timeout counts as a [ServerError]
-// instead. In that case the instance is still up, and the request may simply have needed more time.
+// A timeout ([TimedOut] or [Expired]) normally counts as a [Failure]. However, an instance that
+// responded to other calls in the meantime is clearly still up. In that case, the timeout of a
+// non-streaming call counts as a [ServerError] instead.
 const (
-	// ByError, the zero value, means that the result is derived from [Outcome.Err]. The balancer
-	// uses the same function as its circuit breakers, which is [breaker.Classify] by default.
+	// ByError, the zero value, tells the balancer to derive the result from [Outcome.Err]. A nil
+	// error is a success. Other errors are classified by [breaker.Classify], unless the
+	// configuration passed to [WithBreaker] sets its own Classify function.
 	ByError Result = iota
 	// Success means that the instance handled the call successfully.
 	Success
-	// Failure means that the instance failed.
+	// Failure means that the instance failed to handle the call.
 	Failure
 	// Rejected means that the instance is up but overloaded. It receives less traffic, but is not
 	// ejected.
@@ -37,19 +38,19 @@ const (
 	// TimedOut means that the instance did not respond within the timeout configured for the
 	// service.
 	TimedOut
-	// Expired means that the caller's deadline was exceeded. It is treated as [Neutral] if the
-	// instance had less than [MinResponseWait] to respond.
+	// Expired means that the caller's deadline was exceeded. The balancer treats this result as
+	// [Neutral] if the call was a stream or lasted less than [MinResponseWait].
 	Expired
 )
 
 // isResponse reports whether only an instance that responds can cause the result.
 func (r Result) isResponse() bool { return r == Success || r == ServerError || r == Rejected }
 
-// MinResponseWait is the minimum time that the balancer expects callers to wait for a response. If
-// a caller's deadline expires sooner, the timeout does not count against the instance.
+// MinResponseWait is the shortest timeout that can count as a failure of an instance. If a caller's
+// deadline expires in less time than this, the balancer does not penalize the instance.
 //
-// Circuit breakers apply the same threshold to streams: a stream that stays open for
-// MinResponseWait counts as a success, even if it fails later.
+// It is also how long a stream must stay open before the circuit breaker counts the stream as a
+// success.
 const MinResponseWait = time.Second
 
 // minConnectTime is how long a caller must have waited for a connection, so that giving up counts
@@ -61,9 +62,9 @@ type Outcome struct {
 	Err    error // the call's error; reported as the cause if it opens the circuit breaker
 	Result Result
 
-	// NoConnection indicates that the caller could not connect to the instance. The balancer
-	// detects this automatically if Err comes from a [net.Dialer]. If the instance's lease has
-	// also expired, a single connection failure takes the instance out of rotation.
+	// NoConnection indicates that the caller could not connect to the instance. There is no need to
+	// set it if Err comes from a [net.Dialer]. An instance with an expired lease is taken out of
+	// rotation after a single failed connection.
 	NoConnection bool
 }
 
@@ -124,12 +125,13 @@ func (c *Call) Instance() *registry.Instance { return c.endpoint.instance.Load()
 // result is shared and must not be modified.
 func (c *Call) Policy() *registry.Policy { return c.policy }
 
-// Pinned reports whether the request chose a specific version of the service by setting a header.
-// The name of that header is configured in [registry.Policy.PinHeader].
+// Pinned reports whether the call was routed to the version specified in a request header. The
+// header's name is configured in [registry.Policy.PinHeader].
 func (c *Call) Pinned() bool { return c.pinned }
 
-// OnCanary reports whether the call was routed to a canary, the new version in a rollout. It
-// returns false if the baseline had no healthy instance, or if the call was pinned to a version.
+// OnCanary reports whether the traffic split sent the call to the canary version of a rollout. It
+// returns false if the canary was the only version available, or if the request explicitly asked
+// for that version (see [Call.Pinned]).
 func (c *Call) OnCanary() bool { return c.onCanary }
 
 // Connected records that the connection for the call has been established. Response latency is
@@ -140,20 +142,21 @@ func (c *Call) Connected() {
 	c.endpoint.reachability.markReachable()
 }
 
-// InstanceHasResponded reports whether the instance has responded to any call since c started. Use
-// it to distinguish one slow call from an instance that has stopped responding altogether.
+// InstanceHasResponded reports whether the selected instance has responded to any call since the
+// start of call c. Use it to tell whether only c is slow or the instance has stopped responding
+// altogether.
 func (c *Call) InstanceHasResponded() bool {
 	c.endpoint.mu.Lock()
 	defer c.endpoint.mu.Unlock()
 	return c.endpoint.respondedAt > c.start
 }
 
-// ResponseStarted records that the instance has begun to respond, for example by sending headers.
-// The balancer records the outcome o without waiting for the rest of the response, and stops
-// counting the call toward the instance's load. The caller must still call [Call.Done].
+// ResponseStarted tells the balancer that the instance has begun to respond, for example by sending
+// headers. The balancer immediately records o as the outcome and stops counting the call toward the
+// instance's load. The caller must still call [Call.Done].
 //
-// If the caller skips ResponseStarted and passes [Failure] to Done, the balancer assumes that the
-// instance never responded.
+// If Done is called with [Failure] and ResponseStarted was never called, the balancer assumes that
+// the instance did not respond at all.
 func (c *Call) ResponseStarted(o Outcome) {
 	if c.running && !c.responded {
 		c.responded = true
@@ -163,13 +166,13 @@ func (c *Call) ResponseStarted(o Outcome) {
 
 // Done finishes the call and records its outcome. Only the first call to Done has an effect.
 //
-// If [Call.ResponseStarted] was called, the outcome describes only the remainder of the response,
-// such as the body. A failure at that stage counts as [ServerError].
+// If you have already called [Call.ResponseStarted], pass the outcome of reading the rest of the
+// response, such as the body. A failure at that stage counts as a [ServerError].
 //
-// The balancer penalizes an instance that starts responses but does not finish them. A response is
-// unfinished if it stalls, or if it is cut off within [MinResponseWait] of the start of the call.
-// After two unfinished responses, a [Success] passed to ResponseStarted counts as a ServerError.
-// The penalty ends as soon as the instance finishes a response successfully.
+// An instance may keep sending successful headers followed by a broken body. The balancer considers
+// a body broken if it ends with [TimedOut], or if it fails less than [MinResponseWait] into the
+// call. After two broken bodies, the balancer stops trusting the instance's headers and counts even
+// successful ones as server errors. This lasts until the instance delivers a complete response.
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return

@@ -9,20 +9,19 @@
 //
 // # Guarantees
 //
-//   - The balancer receives instances from its [Source] as a series of snapshots, and applies each
-//     snapshot before requesting the next. From then on, instances that are missing from the
-//     snapshot are no longer selected.
+//   - The balancer reads snapshots of a service's instances from its [Source], one at a time. By
+//     the time it requests the next snapshot, it has stopped selecting any removed instances.
 //   - With [Local], a call observes every registry change that completed before the call began.
 //   - If the source fails, the balancer keeps using the last known instances. An empty snapshot is
 //     not a failure: it removes all instances.
-//   - If more than half of the instances in use become unhealthy only because their leases expired,
-//     the balancer assumes that heartbeats are being lost. It keeps using each of those instances
-//     until a connection to that instance fails.
+//   - If more than half of the instances in rotation lose their leases at about the same time, the
+//     balancer assumes that their heartbeats are not getting through. It keeps using each expired
+//     instance until a connection to it fails or it becomes unhealthy for another reason.
 //   - The default strategy distributes traffic in proportion to weight. It shifts traffic away from
 //     an instance that fails or hangs, even if the instance has the highest weight or returns its
 //     errors quickly.
 //   - Every strategy honors the policy's traffic split between versions. A version loses its share
-//     only if none of its instances accept connections.
+//     only if it has no healthy instance that accepts connections.
 //   - Long-running calls, such as uploads and long polls, do not divert traffic from an instance
 //     that is still responding.
 //   - Circuit breakers reject a call only if connections to all instances are timing out. Even

@@ -10,14 +10,16 @@ type Ejection struct {
 	// ConsecutiveFailures is the number of consecutive failures after which an instance is ejected.
 	// The default is 5; a negative value disables ejection.
 	//
-	// An instance is not ejected if the rest of the service is failing too, meaning that at least
-	// half of the calls to the other instances failed in the last 20 seconds.
+	// Ejection does not help when the whole service is failing. An instance is therefore not
+	// ejected if at least half of the calls to its peers failed in the last 20 seconds.
 	ConsecutiveFailures int
 
-	// Time and Interval control how long an ejection lasts. The duration is Time multiplied by the
-	// instance's ejection count, up to a maximum of 5 minutes. The count increases by one with each
-	// ejection. While the instance is in rotation, the count decreases by one every Interval.
-	// Time defaults to 30 seconds, and Interval defaults to 10 seconds.
+	// Time and Interval control how long an ejection lasts. They default to 30 seconds and
+	// 10 seconds, respectively.
+	//
+	// An instance is ejected for Time the first time, for 2*Time the second time, and so on. The
+	// duration is capped at 5 minutes or Time, whichever is longer. Once the instance is back in
+	// rotation, the multiplier drops by one every Interval.
 	Time, Interval time.Duration
 
 	// MaxShare is the maximum fraction of healthy instances that can be ejected at once. The

@@ -37,7 +37,7 @@ type Endpoint struct {
 }
 
 // Endpoints returns the state and statistics of each healthy instance, sorted by ID. It returns nil
-// if the service is not in use.
+// if the balancer is not currently watching the service, for example before the first call.
 func (s *Service) Endpoints() (list []Endpoint) {
 	value, inUse := s.balancer.sessions.Load(s.name)
 	if !inUse {

@@ -22,9 +22,9 @@ type options struct {
 	onInstances    func(string, []registry.Instance, bool)
 }
 
-// WithZone makes the balancer prefer instances in the given zone. All traffic stays in that zone as
-// long as its capacity is comparable to that of the other zones. As its capacity drops, a growing
-// share of traffic spills over to other zones. [Query.Zone] overrides the zone for a single call.
+// WithZone makes the balancer prefer instances in the given zone. Traffic stays in the preferred
+// zone unless that zone has much less capacity than the average zone. In that case, some traffic
+// spills over to the other zones. Use [Query.Zone] to override the zone for a single call.
 func WithZone(zone string) Option { return func(o *options) { o.zone = zone } }
 
 // WithFilter restricts the balancer to instances that match a filter expression, for example:
@@ -54,8 +54,9 @@ func WithOnChange(f func(Event)) Option { return func(o *options) { o.onChange =
 // WithOnInstances sets a callback that receives a service's instances just before the balancer
 // starts using them. It is useful if you manage your own connections to the instances.
 //
-// The list may include instances that will not receive traffic, such as unhealthy ones. When the
-// service becomes idle or the balancer is closed, the callback is called with inUse set to false.
+// The list may include instances that will not receive traffic, such as unhealthy ones. The inUse
+// argument is normally true. When the service becomes idle or the balancer is closed, the callback
+// receives a nil list and inUse is false.
 //
 // The callback must not block, modify the instances, or call the balancer.
 func WithOnInstances(f func(service string, instances []registry.Instance, inUse bool)) Option {

@@ -12,9 +12,11 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Source is the registry interface used by this package and by the mesh and grpcresolver packages.
-// The SDK client implements it, and [Local] adapts an in-process registry. All methods must be safe
-// for concurrent use, and only Watch may block.
+// Source provides service instances from the registry to this package and to the mesh and
+// grpcresolver packages. The SDK client implements Source. To use an in-process registry, call
+// [Local].
+//
+// All methods must be safe for concurrent use. Methods other than Watch must not block.
 type Source interface {
 	// Watch yields the current snapshot of a service, and then a new snapshot after each change,
 	// until ctx is done. Snapshots include unhealthy instances. An error does not end the watch; it
@@ -25,9 +27,12 @@ type Source interface {
 	// next one.
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 
-	// DelayAcknowledgement makes a draining instance wait for this client's in-flight calls. A drain
-	// completes when clients acknowledge that they have seen the instance's removal. This method
-	// holds back the acknowledgment of the service's latest snapshot until acknowledge is called.
+	// DelayAcknowledgement gives the caller time to finish in-flight calls to an instance that is
+	// shutting down.
+	//
+	// A draining instance waits for its watchers to acknowledge that it was removed. Normally, a
+	// Watch loop acknowledges a snapshot by asking for the next one. Calling DelayAcknowledgement
+	// inside the loop postpones the acknowledgment until the returned function is called.
 	DelayAcknowledgement(service string) (acknowledge func())
 
 	// CacheError returns an error that explains why the cached instances of a service may be stale,
@@ -42,22 +47,25 @@ type Source interface {
 	// result as opaque; its methods are not a stable API.
 	Identity() *mtls.Identity
 
-	// CallCounter returns the counter that collects call statistics for the registry. It returns
-	// nil if reporting is disabled. Treat the result as opaque; its methods are not a stable API.
+	// CallCounter returns the collector for the call statistics that are reported to the registry,
+	// or nil if reporting is disabled. Treat the result as opaque; its methods are not a stable
+	// API.
 	CallCounter() *traffic.Counter
 
-	// Logger returns the logger for warnings about the instances.
+	// Logger returns the logger to which warnings about instances are written.
 	Logger() *slog.Logger
 }
 
-// AddCacheError adds context to the error from a failed call. If the source cannot update its
-// cached instances, AddCacheError appends the reason (see [Source.CacheError]) to err. Otherwise,
-// or if source is nil, it returns err unchanged.
+// AddCacheError annotates the error from a failed call if the source's cached instances may be
+// stale. The result wraps both err and the error from [Source.CacheError]. If the cache is current
+// or source is nil, err is returned unchanged.
 //
-// A stale cache is often the root cause. For example, if the client's token expires, the cache
-// stops updating, and calls to an instance that no longer exists fail with "connection refused".
+// A stale cache is often the root cause of a failed call. For example, if the client's token
+// expires, the cache stops updating. Calls may then go to an instance that no longer exists, and
+// fail with "connection refused".
 //
-// AddCacheError also calls [Source.Revalidate], in case the source has not noticed the problem yet.
+// AddCacheError first calls [Source.Revalidate], in case the source has not yet noticed that its
+// cache is stale.
 func AddCacheError(err error, source Source, service string) error {
 	if source == nil {
 		return err

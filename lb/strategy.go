@@ -31,8 +31,8 @@ type picker interface {
 	pick(q Query, now time.Duration) *endpoint
 }
 
-// Strategies returns the names of the available load-balancing strategies. The first is the default
-// in the client/mesh package.
+// Strategies returns the names of the available load-balancing strategies. The first name in the
+// list is the default strategy of package client/mesh.
 func Strategies() (names []string) {
 	for _, s := range strategies {
 		names = append(names, s.name)

@@ -9,6 +9,8 @@
 // the same result through the proxy. The tests in direct_test.go verify this. There is one
 // exception: if a caller half-closes an HTTP connection, the proxy treats the call as canceled.
 //
+// The main files are:
+//
 //   - http_port.go defines the two kinds of HTTP port. On the general port, each request names its
 //     destination. An ingress port forwards external requests to one fixed service.
 //   - route.go routes requests, and tunnel.go relays TCP connections.

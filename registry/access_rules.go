@@ -77,11 +77,11 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable applies the access rules to a list of instances, without modifying the original slice.
+// Callable returns a copy of instances in which every instance without an mTLS certificate is
+// marked as being in maintenance. Load balancers use it to skip those instances, because a service
+// that enforces access rules can be called only over mTLS.
 //
-// If the rules are enforced, callers must connect over mTLS, so they cannot use an instance that
-// has no certificate. Callable then returns a copy in which such instances are in maintenance mode.
-// If the rules are not enforced, Callable returns the original slice.
+// If a.Enforce is false or a is nil, Callable returns the original slice unchanged.
 func (a *Access) Callable(instances []Instance) []Instance {
 	if !a.Enforced() {
 		return instances

@@ -6,13 +6,12 @@ import (
 	"slices"
 )
 
-// Revision identifies a change to the registry by its index and time. Its methods implement the
-// rules for updating an instance. Both [Registry] and the Muster server use these methods.
-// Applications do not normally need this type.
+// Revision holds the index and time of a write to the registry. Applications do not normally need
+// this type. It is exported so that [Registry] and the Muster server can share their update logic.
 //
-// The methods take the current instance and return an updated copy, or the original if nothing
-// changed. They never modify the original, and they do not validate their arguments.
-// [Instance.ModifyIndex] advances only if watchers need to be notified of the change.
+// Methods such as [Revision.SetMaintenance] take an instance and return an updated copy, or the
+// original if nothing changed. They never modify the original, and they do not validate their
+// arguments. They advance [Instance.ModifyIndex] only if watchers need to see the change.
 type Revision struct {
 	Index uint64
 	Time  Time
@@ -29,9 +28,9 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 // ReportHealth applies a health report as described in [Registry.ReportHealth]. It returns
 // [ErrCheckNotFound] if the named check does not exist.
 //
-// If check names a health check, the report applies to that check and restarts its TTL. If check is
-// empty, the report applies to the instance itself, and the sender's registration ID (the "by"
-// argument) is stored in [Instance.ReportedBy].
+// If the check argument is not empty, the report updates that check; see [Revision.SetCheckResult].
+// Otherwise, the report applies to the instance as a whole, and [Instance.ReportedBy] is set to the
+// last argument, which is the sender's registration ID.
 func (r Revision) ReportHealth(old *Instance, check string, report Report, by string) (*Instance, error) {
 	if check != "" {
 		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
@@ -48,9 +47,9 @@ func (r Revision) ReportHealth(old *Instance, check string, report Report, by st
 	return &next, nil
 }
 
-// SetCheckResult updates the result of the check named c.Name and restarts its TTL. Only the result
-// fields of c, such as Status and Output, are used. SetCheckResult returns [ErrCheckNotFound] if
-// the instance has no such check.
+// SetCheckResult updates the result of the check named c.Name. Only the result fields of c, such as
+// Status and Output, are used. If the check has a TTL, any status other than [Unhealthy] restarts
+// the TTL. SetCheckResult returns [ErrCheckNotFound] if the instance has no such check.
 func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 	n := old.checkIndex(c.Name)
 	if n < 0 {
@@ -80,9 +79,11 @@ func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 	return &next, nil
 }
 
-// SetMaintenance enables or disables maintenance for a single instance. It cannot end maintenance
-// that was enabled for the instance's entire host. The reason in m is ignored when disabling
-// maintenance.
+// SetMaintenance returns a copy of old with maintenance mode turned on or off, according to
+// m.Enabled. If nothing changes, it returns old. When turning maintenance off, it ignores m.Reason.
+//
+// If the instance is in maintenance because its whole host is, turning maintenance off has no
+// effect.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	m.Host = ""
 	if !m.Enabled {
@@ -100,8 +101,11 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	return &next
 }
 
-// SetExpired returns the instance with its lease either expired (true) or restarted (false). It
-// does not modify old. Watchers are notified only if [Instance.Expired] changes.
+// SetExpired returns a copy of old with its lease marked as expired. If expired is false, the
+// copy's lease is restarted instead. Watchers are notified only if [Instance.Expired] changes.
+//
+// SetExpired returns old itself if the instance has no lease, or if expired is true and the lease
+// has already expired.
 func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	alreadyExpired := old.Expired && expired
 	if old.Lease == nil || alreadyExpired {
@@ -118,9 +122,11 @@ func (r Revision) SetExpired(old *Instance, expired bool) *Instance {
 	return &next
 }
 
-// MarkModified marks an instance as changed, so that watchers are notified. It takes the previous
-// version (old) and the new version (next), and updates the new version's ModifyIndex, status and
-// timestamps. For a newly created instance, old is nil.
+// MarkModified marks an instance as changed in revision r. The old and next arguments are the
+// instance before and after the change; old is nil if the instance was just created.
+//
+// MarkModified sets next.ModifyIndex, which makes the change visible to watchers. It also updates
+// the status and timestamps in next.
 func (r Revision) MarkModified(old, next *Instance) {
 	next.ModifyIndex = r.Index
 	next.updateStatus()

@@ -26,7 +26,7 @@ func CheckTypes() []CheckType { return []CheckType{CheckHTTP, CheckTCP, CheckGRP
 // applies, for example after an unexpected response or when a client reported the status.
 type CheckReason string
 
-// These are the predefined reasons why a check is not healthy.
+// These are the predefined values of [CheckReason].
 const (
 	ReasonRefused         CheckReason = "refused"          // the connection was refused
 	ReasonTimeout         CheckReason = "timeout"          // the check timed out, or the instance is unreachable
@@ -120,8 +120,8 @@ type Check struct {
 	// which the check was created.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex is the log index at which the check's TTL or DeregisterAfter timer was last
-	// started. The server uses the index to recognize and ignore outdated timers. LeaseIndex is
+	// LeaseIndex is the log index of the write that last started the check's TTL or DeregisterAfter
+	// timer. The server uses it to ignore timers that were started by earlier writes. LeaseIndex is
 	// zero if neither TTL nor DeregisterAfter is set.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
@@ -136,16 +136,16 @@ func (c Check) IsProbe() bool { return c.Type != CheckTTL }
 // Consul's catalog has such checks.
 func (c *Check) isStatic() bool { return c.Type == CheckTTL && c.TTL == 0 }
 
-// AwaitsReport reports whether the check will expire unless a client updates its status in time.
-// This is true if the check has a TTL and is not already unhealthy.
+// AwaitsReport reports whether the check is waiting for a status update from a client and will
+// expire without one. This is the case if the check has a TTL and is not already unhealthy.
 func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy }
 
 // AwaitsDeregistration reports whether the check's DeregisterAfter timer is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// Warns reports whether the check has status [Warning], excluding warnings that are probably caused
-// by the network. A warning is attributed to the network if [Check.Preserved] is set or if only
-// some nodes can reach the instance.
+// Warns reports whether the check has a [Warning] status that is not caused by a suspected network
+// problem. A network problem is suspected if [Check.Preserved] is set, or if only some nodes can
+// reach the instance.
 func (c *Check) Warns() bool {
 	aboutNetwork := c.Preserved || c.Reason == ReasonPartlyReachable
 	return c.Status == Warning && !aboutNetwork

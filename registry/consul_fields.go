@@ -7,8 +7,9 @@ import (
 	"unicode"
 )
 
-// HostService is a reserved service name. A Muster server stores the hosts registered through
-// Consul's API as instances of this service, and omits the service from all listings.
+// HostService is the name of a reserved service that represents hosts. When a host is registered
+// through Consul's API, the Muster server stores it as an instance of this service. The service
+// does not appear in any listing.
 const HostService = "_hosts"
 
 // The limits for what clients of Consul's API may send, where they differ from the limits of the
@@ -51,12 +52,12 @@ type Consul struct {
 type ConsulCheck struct {
 	Name, Notes string
 
-	// Address, if set, is the address that the check connects to instead of the instance's address.
-	// It is used for checks that target the Consul node, when the node and the instance have
-	// different addresses.
+	// Address is the address that the check connects to, such as the address of the instance's
+	// Consul node. If Address is empty, the check connects to the instance's address.
 	Address string
 
-	// Details holds JSON-encoded fields that the server returns but does not interpret.
+	// Details holds additional fields of the Consul check, encoded as JSON. The server stores them
+	// only so that it can include them in Consul API responses.
 	Details string
 
 	// ServerName is used as the TLS server name and as the gRPC authority. It does not affect which

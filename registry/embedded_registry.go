@@ -67,11 +67,13 @@ func New() *Registry {
 // Registration is idempotent: repeating it with the same fields does not notify watchers.
 //
 // When an existing instance is updated, it keeps its maintenance state, its latest health report
-// and its check results, with two exceptions:
+// and its check results, with these exceptions:
 //
 //   - If the instance's address or port changed, the report and all check results are discarded,
 //     because they describe a different process.
 //   - If the target of a check changed, the result of that check is discarded.
+//   - If the update adds the instance's first checks, any result from
+//     [Registry.ReportDefaultCheck] is reset to healthy.
 //
 // Registering with a different [Instance.RegistrationID] is an update, even if all other fields are
 // the same. An empty RegistrationID leaves the current one in place.
@@ -130,9 +132,9 @@ func (r *Registry) Deregister(service, id string) error {
 // the instance itself. Watchers are not notified if only the report's Output changes. Errors match
 // [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
 //
-// Reporting an instance as unhealthy or unknown excludes it from discovery, even if its checks
-// pass. It stays excluded until it is reported as healthy again. By contrast, a status reported for
-// a single check can be overwritten when that check runs again.
+// If the instance itself is reported as unhealthy or unknown, it is excluded from discovery even if
+// its checks pass. It stays excluded until it is reported as healthy again. The status of a named
+// check is less permanent: the next run of that check can overwrite it.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	service = FoldName(service)
 	report = report.Normalize()
@@ -153,12 +155,12 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 	})
 }
 
-// ReportDefaultCheck updates [Instance.Reported] with the result of a default health check. A
-// default check is the one that the health package runs when an instance defines no checks. Errors
-// match [ErrInstanceNotFound] or [ErrInvalid].
+// ReportDefaultCheck stores the result of an instance's default health check in
+// [Instance.Reported]. The health package runs a default check for instances that define no checks
+// of their own. Errors match [ErrInstanceNotFound] or [ErrInvalid].
 //
-// If the status was set manually with [Registry.ReportHealth], a default check can only change it
-// from healthy to failing. Any other result is ignored.
+// A status that was set manually with [Registry.ReportHealth] takes precedence, with one exception:
+// a failed check overrides a healthy status.
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()

@@ -12,9 +12,9 @@ import (
 type Snapshot struct {
 	Service string // the service name, in lowercase
 
-	// Index is the registry index of the service's most recent change. It never decreases during a
-	// watch, and it is zero until the watch first sees the service. If the service is later removed,
-	// Index advances to at least the index of the removal.
+	// Index is the registry index of the most recent change to the service. It never decreases
+	// during a watch. If the service has not existed since the watch began, Index is zero. If the
+	// service is removed during the watch, Index is at least the index of the removal.
 	Index uint64
 
 	Instances []Instance // all instances regardless of status, sorted by ID
@@ -24,9 +24,9 @@ type Snapshot struct {
 	// not be modified.
 	Policy *Policy
 
-	// Next signals the next change to the service. A load balancer can use it to detect that this
-	// snapshot is stale before the watch delivers a new one. Next is nil unless the snapshot comes
-	// from lb.Local.
+	// Next fires when the service changes after this snapshot was taken. It lets a load balancer
+	// detect a stale snapshot without waiting for the watch to deliver a new one. Next is set only
+	// in snapshots from lb.Local, the load balancer's in-process source.
 	Next *Change `json:"-"`
 }
 
@@ -44,16 +44,16 @@ func (c *Change) announce() {
 	close(c.done)
 }
 
-// Occurred reports whether the change has occurred. A [Registry] signals each change synchronously,
-// so Occurred returns true as soon as the write has returned. If c is nil, Occurred returns false.
+// Occurred reports whether the change has happened yet. It is guaranteed to return true once the
+// [Registry] method that made the change has returned. If c is nil, Occurred returns false.
 func (c *Change) Occurred() bool { return c != nil && c.happened.Load() }
 
 // Done returns a channel that is closed when the change occurs.
 func (c *Change) Done() <-chan struct{} { return c.done }
 
-// Snapshot returns the current state of a service and a [Change] for awaiting the next update. The
-// Change fires only for updates that watchers can see. If the service does not exist, the snapshot
-// is empty and the Change fires as soon as any service is added.
+// Snapshot returns the current state of a service, along with a [Change] that signals the next
+// update. Updates that are not sent to watchers do not trigger the Change. If the service does not
+// exist, the snapshot has no instances, and adding any service triggers the Change.
 func (r *Registry) Snapshot(service string) (snapshot Snapshot, next *Change) {
 	return r.services.Load().snapshot(service)
 }
@@ -70,9 +70,10 @@ func (v *registryVersion) snapshot(service string) (snapshot Snapshot, next *Cha
 	return snapshot, s.next
 }
 
-// Watch returns an iterator that yields the current snapshot of a service, even if the service does
-// not exist, and then a new snapshot after each change until ctx is done. A slow consumer may miss
-// intermediate snapshots, but it always receives the latest one and never blocks writers.
+// Watch returns an iterator over snapshots of a service. The iterator yields the current snapshot
+// first, and then a new one after each change, until ctx is done. If the service does not exist,
+// the snapshot is empty. A slow consumer may miss intermediate snapshots, but it always receives
+// the latest one and never blocks writers.
 //
 // The yielded error is always nil. It is included so that the signature matches the Go SDK's Watch
 // method, which can fail.

@@ -39,9 +39,9 @@ func serviceNotFound(name string) error {
 	return fmt.Errorf("%w: %q", ErrServiceNotFound, name)
 }
 
-// NoHealthyInstances returns an error that wraps [ErrNoHealthyInstances]. The message reports how
-// many instances are registered. The example argument is one of those instances; the message also
-// explains why it is unavailable.
+// NoHealthyInstances returns an error that wraps [ErrNoHealthyInstances]. The message includes the
+// service name and the number of registered instances. To help with debugging, it also describes
+// what is wrong with the given example instance, which must not be nil.
 func NoHealthyInstances(service string, instances int, example *Instance) error {
 	const maxProblemBytes = 256
 	return fmt.Errorf("%w: service %q (%d registered); e.g. instance %q: %s",

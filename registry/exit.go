@@ -20,8 +20,8 @@ var signalName = regexp.MustCompile(`^SIG[A-Z0-9]{1,12}$`)
 // Failed reports whether the process was terminated by a signal or exited with a non-zero status.
 func (e Exit) Failed() bool { return e != Exit{} }
 
-// Validate returns an [InvalidError] if the status is out of range, the signal name is malformed,
-// or both fields are set.
+// Validate returns an [InvalidError] if Status is not between 0 and 255, if Signal is malformed, or
+// if both Status and Signal are set.
 func (e Exit) Validate() error {
 	switch {
 	case e.Signal == "":

@@ -14,13 +14,15 @@ const DefaultWeight = 100
 
 // Instance is one running copy of a service.
 //
-// The fields up to and including RegistrationID are set by the client. The remaining fields are set
-// by the registry and ignored on registration, so an instance that was read from the registry can
-// be registered again as is. Instances returned by the registry are shared between all readers and
-// must not be modified; use [Instance.Clone] to obtain a copy.
+// The client sets the fields from Service through RegistrationID. The registry sets the remaining
+// fields and ignores any values supplied for them. You can therefore read an instance from the
+// registry and register it again unchanged.
 //
-// To use a field's default value, leave the field unset in Go, or omit it from a JSON request. An
-// explicit zero in JSON is rejected.
+// Instances returned by the registry are shared between all readers and must not be modified; use
+// [Instance.Clone] to obtain a copy.
+//
+// To use a field's default value, leave the field unset in Go, or omit it from a JSON request. In
+// JSON, a zero value does not select the default: for example, "weight": 0 is rejected.
 type Instance struct {
 	Service string `json:"service" bexpr:"service"` // case-insensitive; the registry returns it in lowercase
 	ID      string `json:"id,omitempty" bexpr:"id"` // unique per service; defaults to "<address>:<port>"
@@ -52,9 +54,10 @@ type Instance struct {
 	// with [ErrSuperseded].
 	RegistrationID string `json:"registration_id,omitempty" bexpr:"registration_id"`
 
-	// Status is the overall health of the instance. It is the worst status among the Reported
-	// field, the lease, the health checks and the instance's host. From best to worst, the statuses
-	// are healthy, unknown and unhealthy.
+	// Status is the overall health of the instance. It is [Unhealthy] if the lease has expired or a
+	// health check on the instance's host is failing. Otherwise, it is the worst of the reported
+	// status and the results of the instance's own checks. [Unknown] ranks between [Healthy] and
+	// Unhealthy.
 	Status      Status      `json:"status" bexpr:"status"`
 	Expired     bool        `json:"expired,omitempty" bexpr:"expired"`  // the lease expired and has not been renewed
 	Reported    Report      `json:"reported,omitzero" bexpr:"reported"` // the latest instance-level health report
@@ -69,17 +72,19 @@ type Instance struct {
 	// counts as a change. For a new instance, StatusSince is the creation time.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
 
-	// These fields are indexes in the registry's log of writes:
+	// The registry numbers its writes with an increasing index. These fields refer to such writes:
 	//
 	//   - CreateIndex is the index of the instance's first registration.
 	//   - ModifyIndex is the index of the last change that was visible to watchers.
-	//   - Incarnation is the index of the last registration that changed the instance.
+	//   - Incarnation is the index of the most recent registration. It does not change if the same
+	//     process repeats an identical registration before its lease expires.
 	CreateIndex uint64 `json:"create_index" bexpr:"create_index"`
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"`
 	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`
 
 	// LeaseIndex is the log index at which the current lease started, or zero if the instance has
-	// no lease. A lease starts on registration. If it expires, the next heartbeat starts a new one.
+	// no lease. A new lease starts when the instance registers, or when a heartbeat arrives after
+	// the previous lease has expired.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	// ReportedBy is the registration ID of the process that sent the latest health report. It is
@@ -88,12 +93,13 @@ type Instance struct {
 
 	// MaintenanceBy identifies the client that put the instance into maintenance.
 	//
-	// The server keeps a limited number of maintenance records for deregistered instances. When
-	// space runs out, it uses this field to evict a record from the client that has the most.
+	// The server uses this field to share memory fairly among clients. It remembers the maintenance
+	// state of deregistered instances, up to a size limit. At the limit, it evicts entries from the
+	// client that is using the most memory.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
-	// Superseded lists this instance's previous registration IDs, newest first. Only the most recent
-	// few are kept.
+	// Superseded lists this instance's previous registration IDs, newest first. At most four are
+	// kept.
 	Superseded []string `json:"-" bexpr:"-"`
 
 	Consul *Consul `json:"-" bexpr:"-"` // nil unless the instance was registered through Consul's API
@@ -249,8 +255,8 @@ type Lease struct {
 	// automatically. Zero disables automatic deregistration.
 	DeregisterAfter Duration `json:"deregister_after,omitempty" bexpr:"deregister_after"`
 
-	// ExpiredAt is the time at which the registry recorded the expiry. It is set by the registry
-	// and is zero unless [Instance.Expired] is true.
+	// ExpiredAt is the time at which the registry marked the lease as expired. It is zero unless
+	// [Instance.Expired] is true. Only the registry sets this field.
 	ExpiredAt Time `json:"expired_at,omitempty" bexpr:"-"`
 }
 

@@ -16,9 +16,9 @@ type Maintenance struct {
 	Enabled bool   `json:"enabled" bexpr:"enabled"`
 	Reason  string `json:"reason,omitempty" bexpr:"reason"`
 
-	// Host is set if the instance is in maintenance because its whole host is in maintenance. The
-	// value is the name of that host (a node, in Consul's terms). Ending the host's maintenance
-	// also ends the instance's maintenance. Only a Muster server sets this field.
+	// Host is the name of the instance's host (a node, in Consul's terms). It is set only if the
+	// instance inherited its maintenance mode from that host. In that case, the instance leaves
+	// maintenance when the host does. Only a Muster server sets this field.
 	Host string `json:"host,omitempty" bexpr:"host"`
 }
 

@@ -5,10 +5,12 @@ import (
 	"strings"
 )
 
-// ValidName reports whether s is a valid service name or instance ID. A valid name consists of 1 to
-// [MaxNameBytes] characters from the set "A-Z a-z 0-9 . _ : - /" and does not start with a dot. A
-// name may contain slashes, but not "." or ".." as a path segment (as in "a/../b"), because an HTTP
-// proxy could rewrite a URL that contains such a name.
+// ValidName reports whether s is a valid service name or instance ID. A valid name:
+//
+//   - is 1 to [MaxNameBytes] bytes long
+//   - contains only ASCII letters, digits, dots, underscores, colons, hyphens and slashes
+//   - does not start with a dot
+//   - has no "." or ".." path segment, because HTTP proxies may rewrite a path such as "a/../b"
 func ValidName(s string) bool { return validateName("", s) == nil }
 
 // FoldName returns the lowercase form of a service name. Service names are case-insensitive, and

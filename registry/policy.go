@@ -26,9 +26,9 @@ type Policy struct {
 	// exclusive.
 	Split Split `json:"split,omitempty"`
 
-	// AutoRollout enables automatic rollouts and sets how long each one takes, from 10 seconds to
-	// 24 hours. A zero duration disables automatic rollouts. If AutoRollout is nil in a policy
-	// update, the current setting is kept.
+	// AutoRollout is the duration of each automatic rollout. A value between 10 seconds and 24
+	// hours enables automatic rollouts, and zero disables them. When you update a policy, leave
+	// AutoRollout nil to keep the current setting.
 	AutoRollout *Duration `json:"auto_rollout,omitempty"`
 
 	Sticky Sticky `json:"sticky,omitzero"`
@@ -75,9 +75,9 @@ func (p *Policy) KnownRollouts() Rollouts {
 	return p.Rollouts
 }
 
-// EffectiveSplit returns the traffic split to apply to the given healthy instances. If p.Split is
-// not empty, it takes precedence. Otherwise, the split is computed by [Rollouts.Split].
-// EffectiveSplit is safe to call on a nil Policy. The result must not be modified.
+// EffectiveSplit returns the traffic split for a service, given its healthy instances. The result
+// is p.Split if that is not empty, and is otherwise computed by [Rollouts.Split]. It must not be
+// modified. EffectiveSplit is safe to call on a nil Policy.
 func (p *Policy) EffectiveSplit(healthy iter.Seq[*Instance]) Split {
 	if p != nil && len(p.Split) > 0 {
 		return p.Split
@@ -101,7 +101,7 @@ type Route struct {
 	// requests and gRPC calls.
 	Idempotent bool `json:"idempotent,omitempty"`
 
-	// Timeout overrides the policy's timeout unless it is nil. A pointer to zero disables the
+	// Timeout, if non-nil, overrides [Policy.Timeout] for this route. A duration of zero means no
 	// timeout.
 	Timeout *Duration `json:"timeout,omitempty"`
 
@@ -109,12 +109,13 @@ type Route struct {
 	Retries    *int     `json:"retries,omitempty"`
 }
 
-// RouteFor returns the effective settings for a path. It selects the route with the longest
-// matching prefix, if any. The returned Timeout is never nil; a value of zero means no timeout.
+// RouteFor returns the timeout and retry settings for a request path. It uses the route with the
+// longest matching prefix, or the policy's own settings if no route matches. The returned Timeout
+// is never nil, but it may point to zero, which means no timeout.
 //
-// A route inherits its unset fields from the policy, with one exception: a route that increases or
-// disables Timeout does not inherit TryTimeout. Such a route is meant to allow slow calls, and the
-// policy's TryTimeout would cut them off.
+// Fields that the route leaves unset are inherited from the policy, with one exception. If the
+// route sets Timeout to zero or to more than the policy's Timeout, TryTimeout is not inherited,
+// because it would cut off the slow calls that the route is meant to allow.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {
@@ -162,8 +163,8 @@ func (s Split) Lists(version string) bool {
 	return listed
 }
 
-// Share returns the percentage of traffic assigned to version. For an unlisted version, it returns
-// [Split.UnlistedShare].
+// Share returns the percentage of traffic assigned to the given version. If the version is not in
+// the split, Share returns the remaining percentage; see [Split.UnlistedShare].
 func (s Split) Share(version string) float64 {
 	if share, listed := s[version]; listed {
 		return share
@@ -227,8 +228,11 @@ func (p *Policy) document() string {
 	return string(encoded)
 }
 
-// SetPolicy returns the policy that results from updating old to next. The old policy is nil if the
-// service has none, and next must already be normalized. If nothing changes, SetPolicy returns old.
+// SetPolicy applies a policy update and returns the resulting policy. If the update changes
+// nothing, it returns old.
+//
+// The old argument is the service's current policy, or nil if there is none. The next argument is
+// the requested policy, which must be normalized with [Policy.Normalize].
 func (r Revision) SetPolicy(old *Policy, next Policy) *Policy {
 	next.Access = cmp.Or(next.Access, old.AccessRules())
 	if next.Access.IsEmpty() {

@@ -11,9 +11,9 @@ import (
 // successor with its next heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether i replaces the registration with the given ID, meaning that another
-// process has taken over the instance. It returns true if registrationID differs from
-// i.RegistrationID and neither is empty.
+// Supersedes reports whether another process has taken over the instance from the process that
+// registered it with registrationID. This is the case if registrationID and i.RegistrationID are
+// both non-empty and differ.
 func (i *Instance) Supersedes(registrationID string) bool {
 	if registrationID == "" || i.RegistrationID == "" {
 		return false

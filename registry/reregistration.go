@@ -4,16 +4,20 @@ import (
 	"slices"
 )
 
-// Register applies the registration i and returns the resulting instance. It follows the same rules
-// as [Registry.Register]. The caller must normalize i first. The old argument is the currently
-// registered instance, or nil if there is none. Register returns [ErrSuperseded] if a newer process
-// has already taken over the instance.
+// Register returns the instance that results from registering i in place of old. For a new
+// instance, old is nil. The caller must normalize i first. Register returns [ErrSuperseded] if a
+// newer process has already taken over the instance.
 //
-// Every registration starts a new lease and restarts the TTLs of the instance's checks. Earlier
-// health information is discarded in these cases, among others:
+// Registering starts a new lease and normally restarts the TTLs of the instance's checks. The
+// instance keeps its health report and check results, with these exceptions:
 //
-//   - If the old lease has expired, the health report and the check results are discarded.
-//   - If a new process takes over the instance, the old process's health report is discarded.
+//   - If the address or port changed, or if the old lease has expired, the report and the results
+//     are discarded.
+//   - If the target of a check changed, the result of that check is discarded.
+//   - If a new process takes over the instance, a report sent by the old process is discarded.
+//
+// These exceptions do not apply to checks registered through Consul's API. Such a check normally
+// keeps its result as long as its ID and type stay the same.
 func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	if err := i.setRegistrationIDs(old); err != nil {
 		return nil, err

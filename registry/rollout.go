@@ -40,8 +40,8 @@ const (
 	// step of its rollout.
 	FirstStepCap = 5
 
-	// RolloutGracePeriod is how long the canary or the baseline may be down before the rollout is
-	// ended early.
+	// RolloutGracePeriod is how long a rollout tolerates an outage of either the canary or the
+	// baseline. A longer outage can end the rollout early.
 	RolloutGracePeriod = 30 * time.Second
 
 	fullShare = 100 // in percent
@@ -52,8 +52,8 @@ type Rollout struct {
 	Version string       `json:"version"`
 	State   RolloutState `json:"state"`
 
-	// Cap limits the canary's percentage of traffic during the first step of the rollout. After
-	// that step, Cap is zero, which means no limit.
+	// Cap is the maximum percentage of traffic that the canary may receive. Zero means no limit.
+	// Cap is set only during the first step of the rollout.
 	Cap float64 `json:"cap,omitempty"`
 
 	// RolloutDetails is populated only on the nodes. It is not sent to watchers of the service,
@@ -141,10 +141,10 @@ func (rs Rollouts) InBaseline(version string) bool {
 	return ValidateVersion(version) != nil
 }
 
-// Split computes how to divide traffic between versions, given a service's healthy instances. The
-// result lists the canary with its share, and each rejected version with 0%. Baseline versions are
-// not listed and receive the remaining traffic. If all instances run a baseline version, the result
-// is empty.
+// Split computes how to divide traffic between the versions of the given healthy instances. The
+// result maps the canary version to its percentage of traffic, and each rejected version to 0. All
+// other versions are omitted and share the remaining traffic. If no instance runs the canary or a
+// rejected version, the result is empty.
 func (rs Rollouts) Split(healthy iter.Seq[*Instance]) Split {
 	if len(rs) == 0 {
 		return nil

@@ -5,9 +5,9 @@ package registry
 type RolloutReason struct {
 	Code RolloutReasonCode `json:"code"`
 
-	// Canary and Baseline hold the call statistics that the leader used to decide the outcome. Some
-	// values may cover only recent calls rather than the whole rollout. Both fields are zero if the
-	// rollout was ended by an operator or superseded by a newer version.
+	// Canary and Baseline hold the call statistics that determined the outcome of the rollout. Some
+	// of the statistics may cover only recent calls. Both fields are zero if the outcome did not
+	// depend on statistics, for example because an operator ended the rollout.
 	Canary   RolloutStats `json:"canary,omitzero"`
 	Baseline RolloutStats `json:"baseline,omitzero"`
 
@@ -25,8 +25,8 @@ type RolloutStats struct {
 	Stalled      uint64 `json:"stalled"`       // calls with no response headers within 15 s, regardless of outcome
 	ClientErrors uint64 `json:"client_errors"` // calls with a 4xx status other than 429
 
-	// Crashes is the number of times that an instance crashed or became unhealthy. Instances that
-	// fail at the same time count as one crash.
+	// Crashes counts how often instances crashed or became unhealthy. Multiple failures within the
+	// same 5-second sampling interval count as one crash.
 	Crashes uint64 `json:"crashes"`
 
 	// Median and P90 are the 50th and 90th percentiles of call latency. They exclude failed calls
@@ -58,27 +58,27 @@ const (
 	// [RolloutGracePeriod].
 	VerdictBaselineUnhealthy RolloutReasonCode = "baseline_unhealthy"
 
-	// VerdictBaselineFailing means that the baseline kept failing most of its calls for as long as
-	// [RolloutGracePeriod].
+	// VerdictBaselineFailing means that most calls to the baseline were failing, and that the
+	// outage lasted at least [RolloutGracePeriod].
 	VerdictBaselineFailing RolloutReasonCode = "baseline_failing"
 
-	// VerdictNoTraffic means that the canary and the baseline could not be compared because one of
-	// them received no traffic.
+	// VerdictNoTraffic means that there was not enough traffic to compare the canary with the
+	// baseline. Either the canary served no successful calls, or the baseline received no calls.
 	VerdictNoTraffic RolloutReasonCode = "no_traffic"
 )
 
 // These codes explain why a rollout ended as [RolloutRolledBack].
 const (
-	// VerdictFailures means that the canary had a higher rate of failed and stalled calls than the
-	// baseline.
+	// VerdictFailures means that calls to the canary failed or stalled at a higher rate than calls
+	// to the baseline.
 	VerdictFailures RolloutReasonCode = "failures"
 
 	// VerdictClientErrors means that the canary had a higher total error rate than the baseline.
 	// The total includes client errors (4xx) as well as failed and stalled calls.
 	VerdictClientErrors RolloutReasonCode = "client_errors"
 
-	// VerdictMostFailed means that most calls to the canary failed, regardless of how the baseline
-	// performed.
+	// VerdictMostFailed means that most calls to the canary failed. This verdict does not depend on
+	// how well the baseline performed.
 	VerdictMostFailed RolloutReasonCode = "most_failed"
 
 	// VerdictSlowMedian means that the canary's median latency was too high compared with the
@@ -91,7 +91,7 @@ const (
 	// VerdictCrashes means that the canary crashed too often compared with the baseline.
 	VerdictCrashes RolloutReasonCode = "crashes"
 
-	// VerdictUnhealthy means that the canary had no healthy instances throughout
+	// VerdictUnhealthy means that the canary had no healthy instances for at least
 	// [RolloutGracePeriod].
 	VerdictUnhealthy RolloutReasonCode = "unhealthy"
 
@@ -99,14 +99,16 @@ const (
 	VerdictAborted RolloutReasonCode = "aborted"
 )
 
-// VerdictSuperseded means that another new version started while the rollout was in progress. The
-// canary is normally rolled back.
+// VerdictSuperseded means that the rollout ended early because the rollout of another version
+// began. The old canary is normally rolled back.
 //
-// The canary is accepted instead ([RolloutSkipped]) if it has already replaced most of the
-// baseline. This requires both of the following:
+// However, rolling back a canary that already serves most of the traffic could overload the
+// baseline. The canary is therefore accepted, with the state [RolloutSkipped], if both of the
+// following are true:
 //
-//   - The rollout is past its first step.
-//   - The canary's healthy instances outnumber all baseline instances, healthy or not.
+//   - The canary's traffic is no longer limited by [Rollout.Cap].
+//   - There are more healthy canary instances than running baseline instances. An instance counts
+//     as running unless its lease has expired.
 const VerdictSuperseded RolloutReasonCode = "superseded"
 
 // RolloutReasonCodes returns a new slice containing all reason codes.

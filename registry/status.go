@@ -42,7 +42,7 @@ func (i *Instance) updateStatus() {
 // discovery returns only such instances.
 func (i *Instance) Discoverable() bool { return i.Status == Healthy && !i.Maintenance.Enabled }
 
-// OnlyExpired reports whether the instance's lease has expired but the instance would otherwise be
+// OnlyExpired reports whether an expired lease is the only reason that the instance is not
 // discoverable.
 func (i *Instance) OnlyExpired() bool {
 	revived := *i

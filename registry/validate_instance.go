@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// These are some of the limits that the registry enforces; the others are not exported. If a value
-// is too large, the resulting [InvalidError] states the maximum.
+// These constants are limits that the registry enforces. The list is not exhaustive. When a value
+// is rejected for exceeding a limit, the [InvalidError] includes the allowed maximum.
 const (
 	MaxNameBytes          = 128   // maximum length of a service name or instance ID
 	MaxOutputBytes        = 4_096 // maximum length of a report's output; see [Report.Normalize]
@@ -182,8 +182,8 @@ func (i *Instance) validateChecks() error {
 	return nil
 }
 
-// ValidateAddress returns an [InvalidError] if address is not a valid IP address or host name for
-// an instance.
+// ValidateAddress checks that address is a unicast IP address or a valid host name, as required for
+// an instance. If it is not, ValidateAddress returns an [InvalidError].
 func ValidateAddress(address string) error { return validateAddress("address", address) }
 
 // validateAddress accepts an IP address of a single machine, or a host name; see RFC 1123, section

@@ -53,18 +53,23 @@ func WithZone(ctx context.Context, zone string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.zone = zone })
 }
 
-// WithFilter returns a copy of ctx that restricts calls to instances that match an expression, such
-// as `"canary" in tags`. The expression replaces any filter already in ctx and applies in addition
-// to [lb.WithFilter]. Calls fail with code Unavailable if no healthy instance matches, and with
-// code Internal if the expression is invalid. The balancer keeps state for each distinct
-// expression, so use only a small number of them.
+// WithFilter returns a copy of ctx with a filter expression, such as `"canary" in tags`. Calls made
+// with the new context are sent only to matching instances. The expression replaces any filter
+// already in ctx. If [lb.WithFilter] is also in use, an instance must match both filters.
+//
+// Calls fail with code Unavailable if no healthy instance matches, and with code Internal if the
+// expression is invalid.
+//
+// Avoid using many different expressions, because the balancer keeps state for each one.
 func WithFilter(ctx context.Context, expression string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.filter = expression })
 }
 
-// WithStream returns a copy of ctx that marks calls, such as long polls, as long-lived. Streaming
-// RPCs are always considered long-lived. The load balancer does not measure the latency of
-// long-lived calls, and they do not affect where ordinary calls are sent.
+// WithStream returns a copy of ctx that tells the load balancer to treat unary RPCs like streams.
+// Use it for long-running calls, such as long polls. Streaming RPCs do not need it.
+//
+// The balancer does not measure the latency of streams. It also ignores open streams when it
+// compares the load on instances for an ordinary call.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }

@@ -11,12 +11,12 @@
 //
 // # Guarantees
 //
-//   - The resolver applies each update to a service before it requests the next one. Once an update
-//     has removed an instance, that instance receives no new calls. In-flight calls are not
-//     interrupted.
+//   - The resolver finishes applying one update before it reads the next from the source.
+//   - Once an update has removed an instance, that instance receives no new calls. In-flight calls
+//     are not interrupted.
 //   - If the source fails, the last known instances remain in use.
-//   - If most instances of a service lose their leases at once, the balancer keeps using each one
-//     until a connection to it fails; see package lb.
+//   - If the leases of most instances expire at once, the resolver assumes that heartbeats are
+//     being lost. Each of those instances stays in use until a connection to it fails.
 //
 // Retries are configured in the gRPC service config; see [WithServiceConfig].
 package grpcresolver

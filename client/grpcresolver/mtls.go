@@ -15,9 +15,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// CallerOf returns the name of the service that made the current call. Use it in gRPC handlers. The
-// server must use a listener from client.Client.Listener. CallerOf returns "" for health checks and
-// for callers that have no mTLS identity.
+// CallerOf returns the name of the calling service, for use in a gRPC handler. It returns "" for
+// health checks and for callers that have no mTLS identity. The gRPC server must use a listener
+// created by the SDK's Client.Listener method.
 func CallerOf(ctx context.Context) string {
 	if p, ok := peer.FromContext(ctx); ok {
 		return mtls.CallerAt(p.LocalAddr)

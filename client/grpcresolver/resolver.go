@@ -77,9 +77,9 @@ func WithBalancer(opts ...lb.Option) Option {
 // interceptors, and keepalive settings. Credentials are not included. DialOptions returns the same
 // errors as New.
 //
-// Pass your own dial options after the returned ones. The order matters because the returned
-// options include [grpc.WithDefaultServiceConfig], which would override yours. For targets with a
-// scheme other than muster, only the keepalive settings have an effect.
+// Pass your own dial options after the returned ones. Otherwise, the default service config in the
+// returned options would override your own [grpc.WithDefaultServiceConfig]. If the target's scheme
+// is not "muster", only the keepalive settings have an effect.
 //
 // On Linux, the keepalive settings close a connection if sent data goes unacknowledged for 15
 // seconds. Pings are sent only every 5 minutes, because by default gRPC servers disconnect clients
@@ -120,8 +120,8 @@ func (b *builder) explainDeadline(
 //
 // Connections to instances ignore HTTPS_PROXY.
 //
-// If you use [grpc.WithDisableServiceConfig], use [DialOptions] instead of New; otherwise all calls
-// fail.
+// Combining New with [grpc.WithDisableServiceConfig] makes all calls fail. If you need that option,
+// use [DialOptions] instead.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: lb.Strategies()[0]}
 	o.counter = source.CallCounter()

@@ -14,9 +14,9 @@
 // # Guarantees
 //
 //   - With the default options, a call that would succeed with plain net/http receives the same
-//     response through the mesh. There is one exception: if connections to a service have been
-//     timing out, the transport sends each instance only one call at a time. The limit is lifted
-//     for an instance as soon as a connection to it succeeds.
+//     response through the mesh. The one exception is a service whose connections keep timing out.
+//     The transport then lets only one call at a time try to connect to each instance, and other
+//     calls fail fast. An instance returns to normal as soon as it accepts a connection.
 //   - A request that may have reached an instance is retried only if its method is idempotent, or
 //     if the caller or the service's policy allows it. By default, it is retried at most once. A
 //     request that was never sent can be retried on another instance regardless of its method.

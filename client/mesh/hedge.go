@@ -9,9 +9,11 @@ import (
 )
 
 // Hedging configures hedged requests. If an instance is slow to respond, the request is also sent
-// to another instance, and the first response with a status below 400 wins. Only idempotent
-// requests without trailers are hedged. A request with a body must also set GetBody. Each extra
-// request counts against the retry budget.
+// to another instance, and the first response with a status below 400 wins. Each extra request
+// counts against the retry budget.
+//
+// A request is hedged only if it is idempotent and has no trailers. If the request has a body, its
+// GetBody field must be set.
 type Hedging struct {
 	// After is how long to wait for a response before sending each hedged request.
 	After time.Duration

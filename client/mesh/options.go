@@ -77,8 +77,10 @@ func WithBalancer(opts ...lb.Option) Option {
 	return func(o *options) { o.balancing = append(o.balancing, opts...) }
 }
 
-// WithOnChange sets a callback for balancer events. Do not pass [lb.WithOnChange] to
-// [WithBalancer] instead: doing so disables the transport's metrics for these events.
+// WithOnChange sets a callback for load balancer events, such as the ejection of an instance.
+//
+// Always use this option rather than [lb.WithOnChange]. The lb option would replace the transport's
+// own callback, which records metrics for these events.
 func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChange = f } }
 
 // WithServices sets the function that maps a URL to a service name. If the function returns false,
@@ -87,8 +89,8 @@ func WithOnChange(f func(lb.Event)) Option { return func(o *options) { o.onChang
 // By default, two kinds of hosts are treated as services: NAME.service.muster, and names without
 // dots, such as payments. IP addresses and localhost are never services. The port is ignored.
 //
-// To select instances by tag, use the host TAG.NAME.service.muster, as in Muster's DNS interface.
-// To support tags in a custom function, return NAME for such a host.
+// A request to TAG.NAME.service.muster goes only to instances with that tag, as in Muster's DNS
+// interface. This also works with a custom function, provided that it maps the URL to NAME.
 //
 // The default rules cannot address a service whose name contains a dot. Use a custom function for
 // such services.
@@ -106,18 +108,19 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
 // WithRetries sets the maximum number of retries per call, overriding the service's policy. Zero
-// disables retries. If retries are enabled, attempts that fail before sending the request do not
-// count toward the limit.
+// disables retries. A retry does not count toward the limit if the request was never sent, for
+// example because the connection was refused.
 //
-// The default is 1. It is low because a request that crashed one instance could crash the next,
-// and retries multiply along a chain of services.
+// If neither this option nor the policy sets a limit, the default is 1. The default is low for two
+// reasons: a request that crashed one instance could crash the next, and retries multiply along a
+// chain of services.
 func WithRetries(n int) Option { return func(o *options) { o.retries = new(max(0, n)) } }
 
 // WithBudget sets the retry budget, which limits the retries and hedged requests to each service.
 func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
 
-// WithHedging enables hedging: a slow call is also sent to another instance, provided that it is
-// safe to send more than once.
+// WithHedging enables request hedging. If an instance is slow to respond, the transport sends a
+// copy of the request to another instance. Only requests that are safe to repeat are hedged.
 func WithHedging(h Hedging) Option { return func(o *options) { o.hedging = &h } }
 
 // WithBase sets the underlying HTTP transport. Requests to hosts that are not Muster services are
@@ -176,9 +179,10 @@ func WithKey(ctx context.Context, key string) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.key = key })
 }
 
-// WithStream returns a copy of ctx for making long-lived calls, such as long polls. The load
-// balancer does not measure their latency, and they do not affect where ordinary calls are sent.
-// Server-sent events and upgraded connections are detected automatically and do not need it.
+// WithStream returns a copy of ctx that marks calls as long-lived, such as long polls. The load
+// balancer does not measure the latency of these calls, and does not count them as load when it
+// picks an instance for an ordinary call. There is no need to use WithStream for server-sent events
+// or connection upgrades, which are detected automatically.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
@@ -189,15 +193,16 @@ func Retryable(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.idempotent = true })
 }
 
-// NoRetry returns a copy of ctx that disables retries and hedging, so that each call is attempted
-// only once. As in net/http, a GET request is still resent once if its connection turns out to have
-// been closed.
+// NoRetry returns a copy of ctx that disables retries and hedging.
+//
+// As in net/http, a request may still be resent after some connection failures. For example, a GET
+// or HEAD request is resent once if the server closes a reused connection without responding.
 func NoRetry(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.noRetry = true })
 }
 
-// TryTimeout returns a copy of ctx that overrides the [WithTryTimeout] setting with d. A zero or
-// negative value means no limit.
+// TryTimeout returns a copy of ctx that sets the per-try timeout to d, overriding [WithTryTimeout].
+// A zero or negative value means no limit.
 func TryTimeout(ctx context.Context, d time.Duration) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.tryTimeout = &d })
 }

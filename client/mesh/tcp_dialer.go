@@ -71,7 +71,9 @@ func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.
 	return d.dialService(ctx, network, service, hostname.Tag(host))
 }
 
-// DialService is like [Dialer.DialContext], but takes a service name, which may contain dots.
+// DialService opens a TCP connection to an instance of the named service. Unlike
+// [Dialer.DialContext], it always treats the name as a service name, even if the name contains
+// dots.
 func (d *Dialer) DialService(ctx context.Context, service string) (net.Conn, error) {
 	return d.dialService(ctx, "tcp", registry.FoldName(service), "")
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// These errors are returned by this package. Calls can also return errors from packages lb and
-// registry.
+// This package defines the following errors. A call can also fail with an error from the lb or
+// registry package.
 var (
 	// ErrClosed is returned by calls made after [Transport.Close].
 	ErrClosed = errors.New("mesh: transport is closed")
@@ -24,9 +24,9 @@ var (
 	ErrInvalid = errors.New("invalid mesh option")
 )
 
-// TryError is returned when a call fails after trying at least one instance. It describes the last
-// attempt in which the request was sent. If the request was never sent, it describes the failure
-// that prevented this, such as a connection error.
+// TryError is returned when a call fails after one or more attempts to reach an instance. If there
+// were several attempts, the error describes the last one that sent the request. If none of them
+// sent the request, the error describes why, such as a failure to connect.
 type TryError struct {
 	Service  string
 	Instance string // instance ID

@@ -1,8 +1,9 @@
-// Command shop is a service that calls the payments example by name. See that example for how to
-// run both.
+// Command shop is an example service that calls the payments service by name. See examples/payments
+// for instructions on running the two together.
 //
-// The HTTP client's transport routes requests for http://payments to a healthy payments instance.
-// After the first call, this keeps working even if the registry is down.
+// The shop sends its requests to http://payments, and Muster's HTTP transport routes each request
+// to a healthy instance. Once the transport has discovered the instances, requests succeed even if
+// the registry goes down.
 package main
 
 import (

@@ -12,12 +12,13 @@
 //
 //   - An instance that refuses connections or does not respond is marked unhealthy only if a second
 //     node cannot reach it either. A node that loses network connectivity therefore cannot remove
-//     instances from discovery.
-//   - In each zone, timeouts can remove at most one fifth of a service's instances from discovery
-//     per minute. This limit is lifted when the network is evidently working, that is, when a third
-//     of the service's instances have responded since the first timeout.
-//   - An instance that fails several times within a few minutes must keep passing its checks for
-//     some time before it becomes discoverable again.
+//     instances from discovery. In a single-node cluster, no confirmation is required.
+//   - Removals caused by check timeouts are rate limited. Each minute, a service can lose at most a
+//     fifth of its instances in a zone, or one instance if that is more. The limit does not apply
+//     if at least a third of the service's instances are still responding, because that shows that
+//     the network is working.
+//   - A flapping instance must pass its checks for 30 seconds to 5 minutes before it returns to
+//     discovery. An instance is flapping if it becomes unhealthy three times within 5 minutes.
 //
 // A node resends its result after every check until the registry reflects the new status. Lost
 // reports are therefore harmless, and a new leader does not need any state from its predecessor.

@@ -1,6 +1,6 @@
-// Package ipaddr determines where a connection to an IP address would actually go. For example, an
-// IPv6 address can embed an IPv4 address. The package is intended for code that dials untrusted
-// addresses.
+// Package ipaddr helps vet untrusted IP addresses before they are dialed. It lists the destinations
+// that an address may lead to, such as an IPv4 address embedded in an IPv6 address. It also
+// recognizes the addresses of some cloud metadata services.
 package ipaddr
 
 import (

@@ -1,4 +1,4 @@
-// Package traffic counts a client's calls to each service, including the individual attempts of
-// each call. The client reads these statistics from a [Counter] and reports them to a registry
-// node. On the node, the node/calls package stores the reports.
+// Package traffic collects statistics about a client's calls to each service. A [Counter] records
+// both whole calls and individual attempts. The client reports these statistics to a registry node,
+// which stores them using the node/calls package.
 package traffic

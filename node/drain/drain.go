@@ -1,10 +1,11 @@
 // Package drain determines when clients have stopped using a deregistered instance.
 //
-// Clients opt in by opening a watch with acknowledgements enabled. A node can ask such a client to
-// report the index of its last applied change. Each node tracks these watches in [Watchers].
+// A client opts in by enabling acknowledgements when it watches a service. The node that serves the
+// watch can then ask the client which changes it has applied. Each node tracks its own watches in
+// [Watchers].
 //
-// The node that received the deregistration coordinates the drain. It polls all nodes until every
-// client has applied the deregistration or the drain times out.
+// The node that received the deregistration request coordinates the drain. It polls all nodes until
+// every participating client has acknowledged the deregistration, or until the drain times out.
 //
 // This package is part of the Muster server. It is not a stable API.
 package drain

@@ -1,9 +1,12 @@
 // Package rollout runs canary analysis on the leader. It compares the canary (the new version) with
-// the baseline (the accepted versions), decides when to lift the initial cap on the canary's
-// traffic, and finally accepts or rejects the canary.
+// the baseline (the accepted versions). The canary's traffic is capped at first. This package
+// decides when to lift that cap, and whether to accept or reject the canary.
 //
-// Package fsm starts each rollout and stores these decisions in a [registry.Rollout]. Nothing else
-// is written to the Raft log, so the comparison starts over after a leader change.
+// The fsm package starts each rollout and records these decisions in a [registry.Rollout]. The
+// measurements behind them are kept in the leader's memory, so the comparison starts over after a
+// leader change.
+//
+// The code is organized as follows:
 //
 //   - controller.go runs one goroutine per active rollout.
 //   - readings.go samples instance health and request counters. One sample, called a reading, is

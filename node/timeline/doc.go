@@ -2,8 +2,10 @@
 // dashboard, 'muster why' and 'muster doctor'. All of these messages are generated here, when the
 // history is read. They are never stored or parsed, so their wording may change in any release.
 //
-// The package also groups related records into events. It does not infer anything: a crash, release
-// or failover is reported only if it was explicitly recorded.
+// The package also groups related records into events. It never guesses: a crash, release or
+// failover is reported only if it was explicitly recorded.
+//
+// The code is organized as follows:
 //
 //   - transitions.go converts individual records to their API representation.
 //   - events.go builds, limits and summarizes the list of events.

@@ -1,8 +1,8 @@
 // Package docker lists the Docker or Podman containers that have a muster.service label, so that
 // the registrar package can register them.
 //
-// The package polls the engine's container list to learn which containers are running. Finding
-// their ports and health requires inspecting each one, which is more expensive.
+// The package polls the container engine for the list of running containers. To get a container's
+// ports and health, it must also inspect that container, which is more expensive than listing.
 //
 // The package also subscribes to the engine's events, but uses them only to trigger an early poll
 // or inspection. Events are not reliable enough to replace polling: engines can drop them, and

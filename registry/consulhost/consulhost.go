@@ -1,11 +1,13 @@
-// Package consulhost models the nodes in Consul's catalog. Muster calls them hosts, to distinguish
-// them from its own nodes. Hosts exist only in the Consul-compatible API; see design decision 26.
+// Package consulhost implements hosts for Muster's Consul-compatible API. A host is what Consul's
+// catalog calls a node; Muster reserves the word "node" for its own servers.
 //
-// A host with its own address, metadata or checks is stored as an instance of the reserved service
-// [registry.HostService].
+// Muster stores a host's address, metadata and checks, if it has any, as an instance of a reserved
+// service, [registry.HostService].
 //
-// Because Consul's service IDs are unique only within a host, the ID of each instance includes the
-// name of its host.
+// Consul allows the same service ID on different hosts. To keep instance IDs unique, Muster
+// combines the service ID with the host name; see [InstanceID].
+//
+// See docs/decisions/0026-hosts-instead-of-agents.md for the rationale.
 package consulhost
 
 import (

@@ -1,11 +1,8 @@
-// Package sitecopy identifies instances that were imported from another site by 'muster sync
-// cluster'. Such an instance is called a copy. The package is shared by the sync command and the
-// server.
+// Package sitecopy recognizes instances that 'muster sync cluster' has copied from another site.
+// The ID of a copied instance contains the name of its original site.
 //
-// The server uses this package for only two purposes: to label copies as such, and to record a
-// history event when a service fails over to another site.
-//
-// The instance ID of a copy includes the name of its source site.
+// The CLI and the server share this package. For example, the server uses it to exclude copied
+// instances from rollouts and to record when a service fails over to another site.
 //
 // This package is not a stable API.
 package sitecopy

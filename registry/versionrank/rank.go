@@ -1,9 +1,8 @@
-// Package versionrank decides which versions of a service to return to clients that cannot split
-// traffic by percentage. This applies to DNS clients, Consul API clients and callers at other
-// sites.
+// Package versionrank chooses which versions of a service are visible to clients that cannot split
+// traffic by percentage: DNS clients, Consul API clients and callers at other sites.
 //
-// Each version is assigned a [Rank]. Among the healthy instances, only those whose version has the
-// best rank are returned.
+// The package assigns each version a [Rank] based on the service's policy. These clients see only
+// the best-ranked versions that have healthy instances.
 //
 // This package is not a stable API.
 package versionrank

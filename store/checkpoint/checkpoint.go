@@ -1,10 +1,10 @@
 // Package checkpoint persists a recent copy of a node's state in a bbolt file, with one bucket per
 // table.
 //
-// A checkpoint saves the node from replaying the entire Raft log at startup. It is written in the
-// background and may lag behind the log, which remains the source of truth. The file always holds
-// exactly one state: an interrupted save leaves the previous state intact. Corruption is detected
-// using checksums, a record count and a hash.
+// A checkpoint lets the node start without replaying the entire Raft log. It is written in the
+// background and may lag behind the log, which remains the source of truth. Saves are atomic: an
+// interrupted save leaves the previous checkpoint intact. Corruption is detected using checksums, a
+// record count and a hash.
 //
 // This package is part of the Muster server. It is not a stable API.
 package checkpoint

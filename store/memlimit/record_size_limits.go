@@ -1,13 +1,17 @@
-// Package memlimit bounds the memory that a node uses for historical data, such as the history of
+// Package memlimit limits how much memory a node uses for historical data, such as the history of
 // deregistered instances. It also divides the node's overall memory limit into budgets; see [Node].
 //
-// All nodes must evict the same records from the replicated state. The limits on historical data
-// therefore depend only on the number of registered instances, never on a node's configuration or
-// hardware. For the same reason, the size of a record is estimated rather than measured: it is a
-// constant plus the length of the record's strings. See docs/explanation/scaling.md for the
-// expected memory usage.
+// Historical data is replicated, so every node must evict the same records. To guarantee this:
 //
-// Changing a limit or a size estimate changes the state hash; see fsm.CommandVersion.
+//   - The limits depend only on the number of registered instances, not on a node's configuration
+//     or hardware.
+//   - Record sizes are estimated rather than measured. The estimate is a constant plus the length
+//     of the record's strings.
+//
+// Changing a limit or an estimate changes the hash of the replicated state. Read the documentation
+// of fsm.CommandVersion before making such a change.
+//
+// See docs/explanation/scaling.md for the expected memory usage.
 package memlimit
 
 // Records is the size limit for one kind of record.

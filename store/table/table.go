@@ -1,6 +1,6 @@
-// Package table defines the interface to a table in the replicated state. A table provides a hash
-// of its contents and lists its records in key order. Snapshots and checkpoints require nothing
-// else, so each table can choose its own in-memory representation.
+// Package table defines the interface that each table in the replicated state implements. A table
+// must be able to hash its contents and list its records in key order. Snapshots and checkpoints
+// rely only on this interface, so each table can choose its own in-memory representation.
 //
 // This package is part of the Muster server. It is not a stable API.
 package table

@@ -1,9 +1,10 @@
-// Package fakeservice runs service instances for tests. Each instance is a separate process, so a
-// test can kill it, start it in a network namespace, or start it with 'muster run'. To use the
-// package, call [subprocess.RunRole] from TestMain and register [Run] as the function for [Role].
+// Package fakeservice runs fake service instances for tests. Each instance is a separate process,
+// so a test can kill it, start it in a network namespace, or start it with 'muster run'.
 //
-// An instance responds to every path with its version, and also answers gRPC health checks. Its
-// [Behavior] can make it slow or make it fail.
+// An instance returns its version in response to an HTTP request for any path, and also answers
+// gRPC health checks. Use [Behavior] to inject delays or failures.
+//
+// To use the package, call [subprocess.RunRole] from TestMain, passing a map from [Role] to [Run].
 package fakeservice
 
 import (

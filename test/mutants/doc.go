@@ -8,6 +8,7 @@
 // By default, every mutant is compiled, but the tests are run against only two of them. Use
 // `make mutants` to run the tests against all mutants.
 //
-// `scripts/long.sh slow-followers` uses the same mechanism to find flaky tests. It makes Raft
-// followers apply entries late, which should not cause any test to fail.
+// `scripts/long.sh slow-followers` also patches the source at build time, but its purpose is to
+// find flaky tests. Its patch makes Raft followers apply log entries late. A well-written test
+// still passes with this delay.
 package mutants

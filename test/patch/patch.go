@@ -1,4 +1,5 @@
-// Package patch applies source changes to a single build without modifying the files on disk.
+// Package patch lets tests build a program with patched source code. It uses `go build -overlay`,
+// so the original files are not modified.
 package patch
 
 import (

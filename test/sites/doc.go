@@ -1,10 +1,9 @@
-// Package sites tests 'muster sync cluster' with real processes, set up as described in
-// docs/guides/two-sites.md.
+// Package sites tests 'muster sync cluster' with real processes, using the setup described in
+// docs/guides/two-sites.md. The tests require Linux.
 //
 // Two secure three-node clusters run in network namespaces, with a round-trip time of 80 ms between
-// them. Services use mTLS with enforced access rules, and one sync runs in each direction. The
-// tests require Linux.
+// them. One sync process runs in each direction. Services use mTLS, and access rules are enforced.
 //
-// With -v, the tests print how many calls failed and how long each change took. To tolerate busy
-// machines, they fail only if a change takes several times longer than usual.
+// With -v, the tests print how many calls failed and how quickly each change took effect. The time
+// limits are several times the usual durations, so that the tests also pass on busy machines.
 package sites

@@ -7,7 +7,7 @@
 //     one-way partitions and delay, drop or duplicate packets.
 //   - [StartSites] starts two secure clusters connected by a slow link that a test can cut.
 //   - [Secure] enables TLS, gossip encryption and tokens.
-//   - [NewDisk] mounts a file system that can simulate power loss or hang.
+//   - [NewDisk] mounts a file system that can simulate a power failure or stalled writes.
 //
-// The package does not verify results, and is only imported by tests.
+// Only tests import this package. Each test is responsible for checking how the cluster behaves.
 package testcluster

@@ -1,12 +1,13 @@
 // Package workload provides the clients that exercise a cluster while a test injects faults.
 //
-//   - [Writers] each write to their own instances and check that no acknowledged write is lost.
-//   - A [Round] runs several clients that read and write the same few instances. It checks that
+//   - [Writers] runs clients that each write to their own instances. It checks that no acknowledged
+//     write is lost.
+//   - [Round] runs clients that read and write a small, shared set of instances. It checks that
 //     their calls are linearizable.
-//   - [Watchers] check that watches miss no events.
+//   - [Watchers] runs clients that watch services. It checks that they miss no events.
 //
-// [Round] and [Watchers] can also run in virtual time, because the test controls how they connect
-// to a node.
+// The test supplies the functions that [Round] and [Watchers] use to reach a node, so these two
+// also work in simulations with a fake clock.
 package workload
 
 import (

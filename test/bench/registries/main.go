@@ -1,13 +1,16 @@
-// The registries command compares the performance of Muster, etcd and Consul. For reference, it
-// also measures a minimal server that uses only Raft and net/http. It requires Linux and must be
-// run from the repository root.
+// The registries command compares the performance of Muster, etcd and Consul. As a reference point,
+// it also measures a minimal server that uses only Raft and net/http. The command requires Linux
+// and must be run from the repository root. To build and run it, use `make bench-registries`.
 //
-// Flags select other benchmarks. With -growth, it measures how Muster scales with the number of
-// instances and read replicas. With -clients, it starts thousands of SDK clients. With -consul-api,
-// it sends the same Consul API requests and DNS queries to Muster and Consul.
+// The following flags select a different benchmark:
 //
-// To build the binaries and run it, use `make bench-registries`, `make bench-growth`, `make
-// bench-clients` or `scripts/long.sh consul`. The report templates describe the methodology.
+//   - With -growth, the command measures how Muster scales with the number of instances and read
+//     replicas (`make bench-growth`).
+//   - With -clients, it runs thousands of SDK clients against Muster (`make bench-clients`).
+//   - With -consul-api, it sends the same Consul API requests and DNS queries to Muster and Consul
+//     (`scripts/long.sh consul`).
+//
+// The *.md.tmpl files in this directory describe the methodology.
 package main
 
 import (

@@ -1,9 +1,10 @@
-// The payments command is a sample application for testing the release guide. It contains no
-// Muster-specific code.
+// The payments command is a sample HTTP server for testing the release guide. It contains no
+// Muster-specific code. It listens on $PORT (8000 by default) and responds with its version and a
+// random ID that is unique to the process.
 //
-// It reads its version and behavior, such as "2.4 slow", from a file named "release" next to the
-// executable. The behaviors are good, failing, slow, crashing and exiting. It listens on $PORT
-// (8000 by default) and responds with its version and an ID that identifies the process.
+// The server is configured by a file named "release" in the same directory as the executable. The
+// file contains a version and a behavior, such as "2.4 slow". The behavior is one of "good",
+// "failing", "slow", "crashing" or "exiting".
 package main
 
 import (
