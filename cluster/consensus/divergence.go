@@ -33,7 +33,7 @@ func (n *Node) Diverged() error {
 func (n *Node) markDiverged(applied uint64) error {
 	err := fmt.Errorf("%w: this node has applied writes up to index %d that the leader does not have, "+
 		"probably because voters were restored from old disk snapshots. "+
-		"To recover: (1) save the state of each node with 'muster snapshot save --stale'; "+
+		"To recover: (1) back up each node's local state (see 'muster help snapshot save'); "+
 		"(2) on each node that was not restored, empty the data directory and restart the node; "+
 		"(3) restart any other node that reports this error; "+
 		"(4) load the state you want to keep with 'muster snapshot restore'", fault.ErrNotReady, applied)
