@@ -147,7 +147,7 @@ type Heartbeat struct {
 // HeartbeatResponse is the response to a [HeartbeatRequest].
 // The lists are in the order of the request.
 type HeartbeatResponse struct {
-	Renewed    int            `json:"renewed"`    // number of registered instances, including those in Differs
+	Renewed    int            `json:"renewed"`    // number of registered instances, including those in Mismatched
 	Missing    []InstanceName `json:"missing"`    // not registered
 	Mismatched []InstanceName `json:"mismatched"` // registered with another document than the digest's
 

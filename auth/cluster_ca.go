@@ -71,8 +71,8 @@ var (
 // Validate returns an error if no certificate can be issued to the subject.
 func (s Subject) Validate() error {
 	if !validSubjectName.MatchString(s.Name) || slices.Contains(caFiles, s.Name) {
-		return fmt.Errorf("invalid name %q: must be usable as a directory name; "+
-			"use 1 to 63 letters, digits, dots, dashes or underscores", s.Name)
+		return fmt.Errorf("invalid name %q: must be 1 to 63 letters, digits, dots, dashes or underscores, "+
+			"and usable as a directory name", s.Name)
 	}
 	for _, host := range s.Hosts {
 		ip := net.ParseIP(host)

@@ -98,10 +98,10 @@ func TestBrokenFilesAreRefusedAndOldOnesStay(t *testing.T) {
 		testutil.Concatenate(t, dir+"/tls.key", from+"/tls.key")
 	}
 	for want, corrupt := range map[string]func(t *testing.T, pki, dir string){
-		"tls.crt: file must contain": func(t *testing.T, _, dir string) {
+		"tls.crt: file contains no PEM-encoded certificates": func(t *testing.T, _, dir string) {
 			testutil.WriteFile(t, dir+"/tls.crt", "")
 		},
-		"ca.crt: file must contain": func(t *testing.T, _, dir string) {
+		"ca.crt: file contains no PEM-encoded certificates or has a malformed": func(t *testing.T, _, dir string) {
 			testutil.WriteFile(t, dir+"/ca.crt",
 				string(must(os.ReadFile(dir+"/ca.crt")))+"-----BEGIN CERTIFICATE-----\nMIIB")
 		},

@@ -72,7 +72,7 @@ func parseCertificates(text []byte) (certificates []*x509.Certificate, err error
 		certificates = append(certificates, certificate)
 	}
 	if len(certificates) == 0 || blocks != bytes.Count(text, []byte("-----BEGIN")) {
-		return nil, errors.New("file must contain complete PEM-encoded certificates")
+		return nil, errors.New("file contains no PEM-encoded certificates or has a malformed PEM block")
 	}
 	return certificates, nil
 }

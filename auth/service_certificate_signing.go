@@ -71,8 +71,8 @@ func publicKeyOf(text string, template *x509.Certificate) (crypto.PublicKey, err
 
 	if asksForOtherNames(request, template) {
 		names := append([]string{template.URIs[0].String()}, template.DNSNames...)
-		return nil, fmt.Errorf("may only request the SANs %s; these are added automatically, so you can omit them",
-			strings.Join(names, ", "))
+		return nil, fmt.Errorf("must not contain SANs other than %s; "+
+			"you can omit all SANs because they are added automatically", strings.Join(names, ", "))
 	}
 	if !isAcceptedKey(request.PublicKey) {
 		return nil, errors.New("key must be ECDSA (at least 256 bits), Ed25519 or RSA (2048 to 4096 bits)")

@@ -72,7 +72,7 @@ func (d *NodeDir) parseServicesCA(certificates, key []byte, clusterCAs []*x509.C
 			return sameKey(c, clusterCA) || signedBy(c, clusterCA)
 		}
 		if slices.ContainsFunc(clusterCAs, vouchesForIt) {
-			return nil, fmt.Errorf("%s: %q chains to a CA in %s, so its key could issue operator certificates; "+
+			return nil, fmt.Errorf("%s: %q chains to a CA in %s and could therefore issue operator certificates; "+
 				"use a separate CA, such as the services CA created by 'muster tls init'", path, c.Subject, CAFile)
 		}
 	}

@@ -35,8 +35,8 @@ func (t *Token) Expired(at time.Time) bool {
 // Validate returns nil or a [registry.InvalidError].
 func (t *Token) Validate() error {
 	if !registry.ValidName(t.Name) {
-		return &registry.InvalidError{Field: "name", Reason: "must follow the rules for service names, for " +
-			"example web-shop"}
+		return &registry.InvalidError{Field: "name", Reason: "must have the same format as a service name, " +
+			"for example web-shop"}
 	}
 	return t.Permissions.validate()
 }

@@ -8,7 +8,7 @@
 //	}
 //
 // A [Breaker] has three states. While closed, it admits every call and records the outcomes. When
-// too many calls fail, it opens and rejects every call. Once the open time has elapsed, it becomes
+// too many calls fail, it opens and rejects every call. After [Config].OpenFor, it becomes
 // half-open and admits a limited number of probe calls, whose outcomes either close the breaker or
 // reopen it.
 //

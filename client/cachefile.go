@@ -81,7 +81,7 @@ func readCacheFile(path string) (*savedCache, error) {
 		return nil, fmt.Errorf("corrupted file: %w", err)
 	}
 	if file.Format != cacheFileFormat {
-		return nil, fmt.Errorf("unsupported format %d; this version reads format %d", file.Format, cacheFileFormat)
+		return nil, fmt.Errorf("unsupported file format version %d; expected version %d", file.Format, cacheFileFormat)
 	}
 	if sum := checksum(file.Services); sum != file.Checksum {
 		return nil, fmt.Errorf("corrupted file: checksum is %d, expected %d", sum, file.Checksum)

@@ -34,9 +34,9 @@ var (
 	// error also matches the underlying cause, such as [ErrNoLeader].
 	ErrOutcomeUnknown = fault.ErrOutcomeUnknown
 
-	// ErrUnauthorized indicates that the token is missing, invalid, expired or revoked. The client
-	// keeps its cache and retries heartbeats and watches until it can authenticate again, for
-	// example after [Config.TokenFile] is updated.
+	// ErrUnauthorized indicates that the token is missing, invalid, expired or revoked. Cached data
+	// remains available. The client retries heartbeats and watches until authentication succeeds,
+	// for example after [Config.TokenFile] is updated.
 	ErrUnauthorized = api.ErrUnauthorized
 
 	// ErrForbidden indicates that the token does not grant a required permission. The returned
@@ -60,12 +60,12 @@ var (
 	// are not affected.
 	ErrTooLarge = apiclient.ErrTooLarge
 
-	// ErrOtherCluster is returned when all reachable nodes belong to a different cluster than the
-	// one the client has been using.
+	// ErrOtherCluster is returned when every reachable node belongs to a cluster other than the one
+	// that the client has been using.
 	//
-	// If an address in [Config.Addrs] keeps pointing to the other cluster for 30 seconds, the client
-	// switches to that cluster. The client switches immediately if the other cluster was rebuilt
-	// from the original one with 'muster recover'.
+	// The client switches to the new cluster once an address in [Config.Addrs] has pointed to it
+	// for 30 seconds. If the new cluster was rebuilt from the old one with 'muster recover', the
+	// client switches immediately.
 	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
 
@@ -154,8 +154,9 @@ func New(config Config) (*Client, error) {
 // [ErrClosed], and any pending dials and requests are canceled. Close does not deregister
 // instances; their leases simply expire. To deregister an instance, use [Registration.Close].
 //
-// Finish all calls to discovered instances before calling Close. Once the client is closed, an
-// instance that is shutting down no longer waits for those calls. Close always returns nil.
+// Let in-flight calls to other services finish before calling Close. A draining instance does not
+// wait for a closed client, so it may shut down while those calls are still running. Close always
+// returns nil.
 func (c *Client) Close() error {
 	c.endWatch()
 	c.cache.mu.Lock() // so that Listener starts no goroutine after this

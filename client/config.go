@@ -29,9 +29,9 @@ type Config struct {
 	// The scheme defaults to HTTP, or to HTTPS if CAFile or TLSDir is set. An address may also
 	// point to a load balancer and include a path prefix, as in https://tools.example/muster.
 	//
-	// The client discovers the other nodes automatically, but uses them for watches only if the
-	// listed nodes fail. To spread watches across the cluster, list every node, including read
-	// replicas.
+	// The client discovers the remaining nodes automatically. However, watches connect to a
+	// discovered node only if the listed nodes fail. To spread watches across the cluster, list
+	// every node, including read replicas.
 	//
 	// If Addrs is empty, the client uses the comma-separated list in the MUSTER_ADDR environment
 	// variable, or 127.0.0.1:7300 if that is not set.
@@ -41,10 +41,10 @@ type Config struct {
 	// random, which spreads clients across the nodes.
 	InOrder bool
 
-	// Token is the secret used to authenticate to a secure cluster. Alternatively, set TokenFile to
-	// the path of a file that contains the secret. The file is reloaded when it changes. Token and
-	// TokenFile are mutually exclusive. When a token is used, all non-loopback addresses must use
-	// HTTPS.
+	// Token is the secret used to authenticate to a cluster with TLS enabled. Alternatively, set
+	// TokenFile to the path of a file that contains the secret. The file is reloaded when it
+	// changes. Token and TokenFile are mutually exclusive. When a token is used, all non-loopback
+	// addresses must use HTTPS.
 	//
 	// If Token, TokenFile and TLSDir are all empty, the client uses the MUSTER_TOKEN_FILE
 	// environment variable, falling back to MUSTER_TOKEN.
@@ -60,7 +60,8 @@ type Config struct {
 	CAFile, TLSDir string
 
 	// Identity is the service name in this application's mTLS certificate. Setting it requires a
-	// secure cluster and a token with the identity permission. See docs/guides/mutual-tls.md.
+	// cluster with TLS enabled and a token with the identity permission. See
+	// docs/guides/mutual-tls.md.
 	//
 	// The client obtains and renews the certificate automatically. The mesh and grpcresolver
 	// packages present the certificate on outgoing calls, and [Client.Listener] presents it on
@@ -68,9 +69,8 @@ type Config struct {
 	Identity string
 
 	// IdentityDir is the directory where the client stores tls.crt, tls.key and ca.crt for its
-	// identity. Together with CacheFile, it allows the application to start while the registry is
-	// down. Clients must not share a directory. If IdentityDir is empty, the key is kept only in
-	// memory.
+	// identity. If CacheFile is also set, the application can start while the registry is down.
+	// Clients must not share a directory. If IdentityDir is empty, the key is kept only in memory.
 	IdentityDir string
 
 	// RejectPlaintext makes [Client.Listener] always reject plaintext connections. By default, the

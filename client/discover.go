@@ -17,15 +17,15 @@ import (
 // The first call for a service starts a watch and waits for the instances to arrive. Later calls
 // are served from the cache; see [Config.Linger].
 //
-// The result normally includes every change that this client has made. If no node responds,
-// Discover falls back to the cached instances, which may be stale; [Client.Age] reports their age.
-// Discover returns a result that is missing this client's changes only if all nodes are
-// unreachable.
+// The result reflects this client's own writes, unless all nodes are unreachable. If no node
+// responds, Discover falls back to the cached instances, which may be stale; [Client.Age] reports
+// their age.
 //
 // Discover returns [registry.ErrServiceNotFound] if the service has no instances, and
 // [registry.ErrNoHealthyInstances] if none of them is healthy. If the context deadline or
 // [Config.Timeout] expires while Discover is waiting for the instances, the error matches
-// [context.DeadlineExceeded]. If all nodes were unreachable, it also describes the last failure.
+// [context.DeadlineExceeded]. If all nodes were unreachable, the error also describes the last
+// failure.
 //
 // The caller may modify the returned slice, but not the maps and slices within the instances, which
 // are shared.
@@ -122,8 +122,8 @@ type readOptions apiclient.Query
 // completed before the call. The node must contact the leader, so the read requires a quorum.
 func Linearizable() ReadOption { return func(q *readOptions) { q.Linearizable = true } }
 
-// MaxStale sets the maximum age of the result. A node rejects the read if its data may be further
-// behind the leader than this limit. Zero means no limit.
+// MaxStale sets the maximum age of the result. A node rejects the read unless it knows that its
+// data lags the leader by at most age. Zero means no limit.
 func MaxStale(age time.Duration) ReadOption { return func(q *readOptions) { q.MaxStale = age } }
 
 // Tag selects instances that have the given tag. If it is used more than once, an instance must

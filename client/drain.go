@@ -28,8 +28,8 @@ type DrainError struct {
 	Index uint64
 
 	Confirmed   int      // number of watches that acknowledged the deregistration
-	Unconfirmed []string // watches that did not acknowledge it, plus "node:NAME" for each unresponsive node
-	Err         error    // why the result is unknown; nil if the drain timed out
+	Unconfirmed []string // names of clients that did not acknowledge, and "node:NAME" for unresponsive nodes
+	Err         error    // why acknowledgements could not be collected; nil if the drain timed out
 }
 
 func (e *DrainError) Error() string {
@@ -45,8 +45,8 @@ func (e *DrainError) Unwrap() error { return e.Err }
 
 // Drain takes the instance out of service gracefully. It stops sending heartbeats, deregisters the
 // instance, and waits for the clients that are watching the service to acknowledge the change. Once
-// Drain succeeds, clients that use this package no longer pick the instance. Other clients are
-// covered only if they have enabled acknowledgements on their watches.
+// Drain succeeds, clients that use this package no longer pick the instance. Drain waits for other
+// clients only if they have enabled acknowledgements on their watches.
 //
 // Earlier calls may still be in flight, so shut the server down gracefully after Drain returns.
 //

@@ -22,14 +22,14 @@ type HoldError struct {
 	// cases:
 	//
 	//   - Its version is the canary and is still being evaluated.
-	//   - Its version was rejected, but no accepted version has a healthy instance. Muster falls
-	//     back to the rejected version if that remains true for [registry.RolloutGracePeriod].
+	//   - Its version was rejected, but no accepted version has a healthy instance. If none becomes
+	//     healthy within [registry.RolloutGracePeriod], Muster falls back to the rejected version.
 	//
 	// Pending is false if the registry refuses the client's credentials.
 	Pending bool
 
-	// Elapsed is how long the canary has been evaluated so far, and Duration is how long the full
-	// evaluation takes. Both are zero unless the instance is healthy and runs the canary version.
+	// Elapsed is the time spent evaluating the canary so far, and Duration is the total evaluation
+	// time. Both are zero unless the instance is healthy and runs the canary version.
 	Elapsed, Duration time.Duration
 
 	detail string

@@ -132,7 +132,7 @@ func TestCallsContinueIfHeartbeatsAreLost(t *testing.T) {
 			cluster.remove("payments", "0")
 			kill(servers[1])
 			_ = eventuallyFails(t, call, "no healthy instances")
-			if n := strings.Count(log.String(), "most leases expired"); n != 1 {
+			if n := strings.Count(log.String(), "most of the service's leases have expired"); n != 1 {
 				t.Errorf("logged %d times, want once:\n%s", n, &log)
 			}
 		})

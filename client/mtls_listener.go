@@ -22,8 +22,8 @@ const rulesRetryDelay = 10 * time.Second
 // TLS. Closing the listener closes l. If Config.Identity is not set, Listener returns l unchanged.
 //
 // The listener also accepts plaintext connections, unless [Config.RejectPlaintext] is set or the
-// access rules are enforced. It tells plaintext from mTLS by the first byte that the caller sends.
-// As a result, callers must use mTLS in two cases:
+// access rules are enforced. It detects mTLS from the first byte that the caller sends, so
+// plaintext connections do not work in two cases:
 //
 //   - The protocol requires the server to send data first, as MySQL and SMTP do.
 //   - The server adds its own layer of TLS.

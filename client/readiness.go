@@ -21,8 +21,8 @@ const (
 
 var (
 	errNotRegistered    = errors.New("instance is not registered yet")
-	errNoCheckResult    = errors.New("waiting for the first result of a health check")
-	errSkippedByCallers = errors.New("instance does not use mTLS, which the enforced access rules require")
+	errNoCheckResult    = errors.New("waiting for a health check to report its first result")
+	errSkippedByCallers = errors.New("service's access rules require mTLS, but the instance does not use it")
 )
 
 // AwaitReady blocks until the instance is ready, so that a rolling update can move on to the next

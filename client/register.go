@@ -17,8 +17,8 @@ import (
 // DefaultTTL is the lease TTL used when neither the instance nor [WithTTL] specifies one.
 const DefaultTTL = 15 * time.Second
 
-// DefaultDeregisterAfter is how long an instance stays registered by default after its lease
-// expires. The value is three days, so that operators have time to notice a crashed instance. To
+// DefaultDeregisterAfter is the default time between the expiry of a lease and the removal of its
+// instance. The value is three days, so that operators have time to notice a crashed instance. To
 // override it, pass [WithDeregisterAfter] or set DeregisterAfter in the instance's lease.
 const DefaultDeregisterAfter = 72 * time.Hour
 
@@ -51,8 +51,8 @@ func InBackground() RegisterOption {
 }
 
 // AsStandby is like [InBackground], but does not take over an instance that another client has
-// already registered. In that case, the new [Registration] waits in the [Superseded] state until
-// the other client gives up the instance or stops sending heartbeats.
+// already registered. Instead, the new [Registration] waits in the [Superseded] state until the
+// other client gives up the instance or stops sending heartbeats.
 func AsStandby() RegisterOption {
 	return func(o *registerOptions) {
 		o.background = true
@@ -73,9 +73,10 @@ func AsStandby() RegisterOption {
 //
 // If a second client registers the same service and ID, it takes over the instance; see
 // [registry.Instance.RegistrationID]. The first client's Registration then enters the [Superseded]
-// state, and registering the instance again returns [registry.ErrSuperseded]. The first client
-// reclaims the instance automatically when the second client deregisters it. If the second client's
-// lease expires instead, the first client waits one more TTL before reclaiming the instance.
+// state, and its further Register calls for the instance return [registry.ErrSuperseded]. The first
+// client reclaims the instance automatically when the second client deregisters it. If the second
+// client's lease expires instead, the first client waits one more TTL before reclaiming the
+// instance.
 func (c *Client) Register(
 	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
 ) (_ *Registration, err error) {

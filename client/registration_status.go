@@ -22,7 +22,7 @@ type State string
 const (
 	Registering  State = "registering"  // the registry has not acknowledged the instance yet
 	Registered   State = "registered"   // the instance is registered and heartbeats are succeeding
-	Retrying     State = "retrying"     // the last try failed and the client is retrying
+	Retrying     State = "retrying"     // the last request to the registry failed; the client is retrying
 	Refused      State = "refused"      // the registry rejected the instance; the client retries every 30 seconds
 	Deregistered State = "deregistered" // the instance was removed by Close or Drain
 	Abandoned    State = "abandoned"    // the client was closed, so the lease will expire
@@ -47,8 +47,8 @@ type Status struct {
 	State         State
 	Since         time.Time // when the current state was entered
 	LastHeartbeat time.Time // time of the last acknowledged heartbeat or registration; zero if none
-	Err           error     // error from the last try, or nil if it succeeded
-	Index         uint64    // index at which the last registration or the deregistration was committed
+	Err           error     // error from the last request to the registry, or nil if it succeeded
+	Index         uint64    // registry index of the last registration or deregistration
 	Created       bool      // whether the last registration created the instance rather than updating it
 	Reregistered  int       // number of times the client had to re-register the instance
 	Reason        error     // cause of the last re-registration: [ErrNotRegistered] or [ErrOverwritten]

@@ -25,7 +25,7 @@ const (
 )
 
 // Revalidate checks in the background whether the cached instances of a service are up to date. If
-// the current registry node turns out to be unresponsive or lagging, the client fails over to
+// the node that serves the watch turns out to be unresponsive or lagging, the client fails over to
 // another node, usually within half a second.
 //
 // If you connect to instances yourself, call Revalidate whenever a connection or a call fails. The

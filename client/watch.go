@@ -17,10 +17,9 @@ import (
 // service does not exist, the snapshot has no instances but may still have a policy. A slow
 // consumer may miss intermediate snapshots, but always receives the latest one.
 //
-// The first snapshot normally includes every change that this client has made. If the service is
-// cached and no fresh snapshot arrives within a second, Watch starts with the cached snapshot. The
-// exception is a cached snapshot that is missing one of this client's changes: Watch yields it only
-// if all nodes are unreachable.
+// The first snapshot reflects this client's own writes, unless all nodes are unreachable. If no
+// fresh snapshot arrives within a second, Watch starts with a cached snapshot, provided that it
+// meets this guarantee.
 //
 // Watch may also yield the following errors, none of which ends the iteration:
 //

@@ -62,8 +62,8 @@ func (c *Client) acknowledge(ctx context.Context) {
 // DelayAcknowledgement inside the loop, and call the returned function when you are ready. The loop
 // can keep running in the meantime.
 //
-// Keep the delay to a few seconds, because it also holds up the acknowledgement of later changes to
-// every service.
+// Keep the delay to a few seconds, because the client cannot acknowledge newer changes to any
+// service until the delay ends.
 func (c *Client) DelayAcknowledgement(service string) (acknowledge func()) {
 	c.cache.mu.Lock()
 	defer c.cache.mu.Unlock()

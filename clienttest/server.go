@@ -33,8 +33,8 @@ const maxWait = time.Second
 // Server is a single-node, in-memory registry. It is safe for concurrent use.
 //
 // Methods that modify an instance block until the change has reached every client watching or
-// caching the service. The wait is limited to one second, so that a client that has stopped reading
-// its watch cannot deadlock the test.
+// caching the service. They wait for at most one second, so a stalled watch cannot deadlock the
+// test.
 type Server struct {
 	URL string // base URL of the form http://127.0.0.1:PORT, for use in [client.Config] or with the CLI
 

@@ -134,7 +134,7 @@ func TestNewNodesDoNotJoinTheClusterThatHadTheirAddress(t *testing.T) {
 			if id := n.ClusterID(); id != "" {
 				t.Fatalf("the new node %s is in cluster %s, want none", n.config.Self.Name, id)
 			}
-			n.waitForReason("previously saw cluster " + lost.ClusterID())
+			n.waitForReason("previously discovered cluster " + lost.ClusterID())
 		}
 		waitForAlive(t, []*gossip.Gossip{old.nodes[0].Gossip, old.nodes[1].Gossip}, 2, 2)
 
@@ -156,7 +156,7 @@ func TestFirstNodeWithoutItsDiskFormsNoClusterBesideOthers(t *testing.T) {
 		c.waitForServers(c.nodes, "n1:voter", "n2:voter")
 		first := c.nodes[0].withoutDisk(func(c *Config) { c.Membership.BootstrapDelay = 5 * time.Second })
 		first.logs.WaitFor(t, "detected an existing cluster")
-		first.waitForReason("A member of that cluster is running on " + c.nodes[1].host)
+		first.waitForReason("but a member running on " + c.nodes[1].host)
 		if id := first.ClusterID(); id != "" {
 			t.Errorf("the node is in cluster %s, want none", id)
 		}

@@ -144,8 +144,8 @@ func (s rolloutService) abort(version string) error {
 	isServing := others[version].Healthy > 0
 	delete(others, version)
 	if isServing && others.Baseline(s.rollouts()).Healthy == 0 {
-		return fmt.Errorf("%w: no other accepted version of %s is healthy, so traffic cannot be moved away "+
-			"from version %s; deploy an accepted version first", fault.ErrConflict, s.name, version)
+		return fmt.Errorf("%w: cannot abort %s %s: no other accepted version has a healthy instance "+
+			"to take over its traffic; deploy an accepted version first", fault.ErrConflict, s.name, version)
 	}
 	if isServing && s.rollouts().InBaseline(version) {
 		s.endFirstStep() // as if its instances had left

@@ -162,8 +162,8 @@ func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
 	onlySnapshotHasTokens := present.Len() == 0 && saved.Len() > 0
 	switch {
 	case c == NoTokenChoice && onlySnapshotHasTokens:
-		const format = "%w: this cluster has no tokens, but the snapshot contains %d, which may have been revoked " +
-			"since it was taken; set the tokens parameter to 'restore' to import them, " +
+		const format = "%w: this cluster has no tokens, but the snapshot contains %d; set the tokens parameter " +
+			"to 'restore' to import them (they may have been revoked since the snapshot was taken), " +
 			"or to 'keep' to skip them; nothing was changed"
 		return present, fmt.Errorf(format, fault.ErrConflict, saved.Len())
 	case c == RestoreTokens && present.Len() > 0:

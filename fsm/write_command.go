@@ -88,7 +88,7 @@ func (w Write) Validate() error {
 	return w.By.Validate()
 }
 
-var errStaleTerm = fmt.Errorf("%w: this write was prepared in an earlier Raft term", fault.ErrNoLeader)
+var errStaleTerm = fmt.Errorf("%w: the Raft term changed after this write was prepared", fault.ErrNoLeader)
 
 func (w Write) apply(t *txn) (Result, error) {
 	if w.Term != 0 && w.Term != t.entry.term {

@@ -83,7 +83,7 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	servedFrom := newGauge("muster_service_failover_timestamp_seconds",
 		"Unix time at which the service failed over to another site.")
 	missing := newGauge("muster_service_calls_missing_nodes",
-		"Number of nodes whose call statistics are missing because they did not respond.")
+		"Number of nodes that did not respond to the request for call statistics.")
 
 	missing.add(float64(len(calls.MissingNodes)))
 	for _, s := range services {

@@ -158,16 +158,16 @@ type Query struct {
 	Tag string
 
 	// Stream marks a long-lived call, such as a stream or a long poll. The balancer does not
-	// measure the latency of streams. Because open streams are usually idle, they count toward an
-	// instance's load only when the balancer selects an instance for another stream.
+	// measure the latency of streams. Open streams are usually idle, so the balancer counts them as
+	// load when it places a new stream, but ignores them when it places other calls.
 	Stream bool
 
 	// Dial marks a call that opens a long-lived connection, such as a TCP connection to a database.
 	// It has no effect unless Stream is also set.
 	//
-	// A half-open circuit breaker normally assumes that a stream has succeeded after
-	// [MinResponseWait]. With Dial set, the breaker instead waits for the caller to report the
-	// outcome with [Call.ResponseStarted] or [Call.Done].
+	// Dial changes how a half-open circuit breaker judges the call. Normally, a stream counts as a
+	// success once it has stayed open for [MinResponseWait]. With Dial set, the breaker instead
+	// waits for the caller to report the outcome with [Call.ResponseStarted] or [Call.Done].
 	Dial bool
 
 	// Header holds the request headers. It may be nil. The balancer reads the headers only if the
@@ -179,8 +179,8 @@ type Query struct {
 	// of the service.
 	Untrusted bool
 
-	// Baseline restricts the call to the baseline versions, excluding any canary. See
-	// [Call.OnCanary].
+	// Baseline keeps the call away from the canary of a rollout by restricting it to the baseline
+	// (already accepted) versions. See [Call.OnCanary].
 	Baseline bool
 
 	sticky string // the sticky value of Header; Acquire sets it
@@ -242,11 +242,11 @@ func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
 //   - [ErrClosed], if the balancer is closed.
 //   - The context's error or the source's error, if the wait ends before the instances are loaded.
 //
-// Normally, only retries fail with ErrOpen. The first attempt of a call goes ahead even if every
+// Normally, only retries fail with ErrOpen: the first try of a call goes ahead even if every
 // circuit breaker is open.
 //
-// There is one exception. If connections to all instances are timing out, the balancer limits
-// concurrent attempts so that they do not pile up. A first attempt can then also fail with ErrOpen.
+// However, if connections to all instances are timing out, the balancer limits concurrent tries so
+// that they do not pile up. A first try can then also fail with ErrOpen.
 func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	c, err := s.balancer.candidatesOf(ctx, s.name)
 	if err != nil {
@@ -274,7 +274,7 @@ func (c *candidates) noCandidate(rejection error) error {
 		err := fmt.Errorf("no instance of service %q is accepting calls: %w", service, rejection)
 		return AddCacheError(err, source, service)
 	case c.ejected > 0:
-		return fmt.Errorf("%w: service %q (ejected instances skipped: %d)", ErrAllTried, service, c.ejected)
+		return fmt.Errorf("%w: service %q (not counting %d ejected)", ErrAllTried, service, c.ejected)
 	default:
 		return fmt.Errorf("%w: service %q", ErrAllTried, service)
 	}

@@ -14,9 +14,9 @@ type Result int8
 
 // These are the possible results of a call.
 //
-// A timeout ([TimedOut] or [Expired]) normally counts as a [Failure]. However, an instance that
-// responded to other calls in the meantime is clearly still up. In that case, the timeout of a
-// non-streaming call counts as a [ServerError] instead.
+// A timeout ([TimedOut] or [Expired]) normally counts as a [Failure]. If a non-streaming call times
+// out while the instance is still responding to other calls, the timeout counts as a [ServerError]
+// instead.
 const (
 	// ByError, the zero value, tells the balancer to derive the result from [Outcome.Err]. A nil
 	// error is a success. Other errors are classified by [breaker.Classify], unless the
@@ -46,11 +46,11 @@ const (
 // isResponse reports whether only an instance that responds can cause the result.
 func (r Result) isResponse() bool { return r == Success || r == ServerError || r == Rejected }
 
-// MinResponseWait is the shortest timeout that can count as a failure of an instance. If a caller's
-// deadline expires in less time than this, the balancer does not penalize the instance.
+// MinResponseWait is the minimum time that an instance is given to respond. If the caller's
+// deadline expires sooner, the balancer does not count the timeout against the instance.
 //
-// It is also how long a stream must stay open before the circuit breaker counts the stream as a
-// success.
+// MinResponseWait is also how long a stream must stay open for a half-open circuit breaker to count
+// it as a success.
 const MinResponseWait = time.Second
 
 // minConnectTime is how long a caller must have waited for a connection, so that giving up counts
@@ -63,8 +63,8 @@ type Outcome struct {
 	Result Result
 
 	// NoConnection indicates that the caller could not connect to the instance. There is no need to
-	// set it if Err comes from a [net.Dialer]. An instance with an expired lease is taken out of
-	// rotation after a single failed connection.
+	// set it if Err comes from a [net.Dialer]. If the balancer has kept the instance in rotation
+	// despite an expired lease, a single failed connection takes it out.
 	NoConnection bool
 }
 
@@ -142,8 +142,8 @@ func (c *Call) Connected() {
 	c.endpoint.reachability.markReachable()
 }
 
-// InstanceHasResponded reports whether the selected instance has responded to any call since the
-// start of call c. Use it to tell whether only c is slow or the instance has stopped responding
+// InstanceHasResponded reports whether the selected instance has responded to any call since this
+// call started. Use it to distinguish one slow call from an instance that has stopped responding
 // altogether.
 func (c *Call) InstanceHasResponded() bool {
 	c.endpoint.mu.Lock()
@@ -169,10 +169,9 @@ func (c *Call) ResponseStarted(o Outcome) {
 // If you have already called [Call.ResponseStarted], pass the outcome of reading the rest of the
 // response, such as the body. A failure at that stage counts as a [ServerError].
 //
-// An instance may keep sending successful headers followed by a broken body. The balancer considers
-// a body broken if it ends with [TimedOut], or if it fails less than [MinResponseWait] into the
-// call. After two broken bodies, the balancer stops trusting the instance's headers and counts even
-// successful ones as server errors. This lasts until the instance delivers a complete response.
+// If an instance fails to finish two responses, the balancer counts its later responses as server
+// errors, even if they start successfully, until the instance completes one. A response counts as
+// unfinished if it ends with [TimedOut] or fails within [MinResponseWait] of the start of the call.
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return

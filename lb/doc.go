@@ -11,7 +11,8 @@
 //
 //   - The balancer reads snapshots of a service's instances from its [Source], one at a time. By
 //     the time it requests the next snapshot, it has stopped selecting any removed instances.
-//   - With [Local], a call observes every registry change that completed before the call began.
+//   - If the source is [Local], a call observes every registry change that completed before the
+//     call began.
 //   - If the source fails, the balancer keeps using the last known instances. An empty snapshot is
 //     not a failure: it removes all instances.
 //   - If more than half of the instances in rotation lose their leases at about the same time, the
@@ -24,9 +25,9 @@
 //     only if it has no healthy instance that accepts connections.
 //   - Long-running calls, such as uploads and long polls, do not divert traffic from an instance
 //     that is still responding.
-//   - Circuit breakers reject a call only if connections to all instances are timing out. Even
-//     then, each instance still receives one call at a time, so that the balancer can detect
-//     recovery.
+//   - Circuit breakers reject the first try of a call only if connections to all instances are
+//     timing out. Even then, each instance still receives one call at a time, so that the balancer
+//     can detect recovery.
 //   - The balancer releases its state for a service that is no longer being called.
 //
 // This package does not send or retry calls itself. The client/mesh and client/grpcresolver

@@ -17,9 +17,9 @@ type Ejection struct {
 	// Time and Interval control how long an ejection lasts. They default to 30 seconds and
 	// 10 seconds, respectively.
 	//
-	// An instance is ejected for Time the first time, for 2*Time the second time, and so on. The
-	// duration is capped at 5 minutes or Time, whichever is longer. Once the instance is back in
-	// rotation, the multiplier drops by one every Interval.
+	// The duration is Time multiplied by the number of times that the instance has been ejected. It
+	// is capped at 5 minutes or Time, whichever is longer. Once the instance is back in rotation,
+	// the multiplier drops by one every Interval.
 	Time, Interval time.Duration
 
 	// MaxShare is the maximum fraction of healthy instances that can be ejected at once. The

@@ -42,8 +42,8 @@ func WithEjection(e Ejection) Option { return func(o *options) { o.ejection = e 
 // WithBreaker gives each instance its own circuit breaker. An instance receives no calls while its
 // breaker is open, and only probe calls while its breaker is half-open.
 //
-// If the breakers would exclude at least half of the reachable instances, the balancer ignores the
-// breakers. This is similar to Envoy's panic mode.
+// If at least half of the reachable instances have an open or half-open breaker, the balancer
+// ignores the breakers. This is similar to Envoy's panic mode.
 func WithBreaker(c breaker.Config) Option { return func(o *options) { o.breaker = &c } }
 
 // WithOnChange sets a callback that receives the balancer's events. Events for a given service are

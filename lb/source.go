@@ -30,9 +30,9 @@ type Source interface {
 	// DelayAcknowledgement gives the caller time to finish in-flight calls to an instance that is
 	// shutting down.
 	//
-	// A draining instance waits for its watchers to acknowledge that it was removed. Normally, a
-	// Watch loop acknowledges a snapshot by asking for the next one. Calling DelayAcknowledgement
-	// inside the loop postpones the acknowledgment until the returned function is called.
+	// Before it stops, a draining instance waits for watchers to acknowledge its removal. Normally,
+	// a Watch loop acknowledges a snapshot by asking for the next one. Calling DelayAcknowledgement
+	// inside the loop postpones the acknowledgement until the returned function is called.
 	DelayAcknowledgement(service string) (acknowledge func())
 
 	// CacheError returns an error that explains why the cached instances of a service may be stale,

@@ -80,7 +80,7 @@ func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat)
 	case err != nil:
 		return err
 	case len(response.Conflict) > 0:
-		return fmt.Errorf("%w: instance %q of service %q; stop sending heartbeats for it",
+		return fmt.Errorf("%w: stop sending heartbeats for instance %q of service %q",
 			registry.ErrSuperseded, h.ID, h.Service)
 	case len(response.Missing) > 0:
 		// The leader does not know the instance. This node may still have it in an older state.

@@ -91,9 +91,9 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 		r.Warning = "the rollout is paused because the baseline has no healthy instance; " +
 			"the canary is receiving all traffic"
 	case record.State.Accepted() && !isHealthy:
-		r.Warning = record.Version + " has no healthy instance"
+		r.Warning = "version " + record.Version + " has no healthy instance"
 	case record.State == registry.RolloutRolledBack && isHealthy && !hasAlternative(p.Rollouts, versions):
-		r.Warning = record.Version + " is still receiving traffic because no accepted version is healthy"
+		r.Warning = "version " + record.Version + " is still receiving traffic because no accepted version is healthy"
 	}
 	return r
 }

@@ -146,10 +146,10 @@ func (s *services) keepCached(ctx context.Context, service string, log *slog.Log
 		isEmpty := err == nil && len(snapshot.Instances) == 0
 		switch {
 		case errors.Is(err, client.ErrForbidden):
-			log.ErrorContext(ctx, "token is not allowed to read the listener's target service",
+			log.ErrorContext(ctx, "token is not allowed to read the upstream service",
 				"service", service, "hint", advice, "error", err)
 		case isFirst && isEmpty:
-			log.WarnContext(ctx, "listener forwards to a service that has no instances yet",
+			log.WarnContext(ctx, "upstream service has no instances yet",
 				"service", service, "hint", advice)
 		}
 		isFirst = false

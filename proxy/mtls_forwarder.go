@@ -126,7 +126,7 @@ func (f *Forwarder) followApplication(ctx context.Context) {
 		for err != nil {
 			f.log.ErrorContext(ctx, "failed to listen on instance port", "error", err,
 				"forward", f.config.Application,
-				"hint", "the application must listen only on the address that connections are forwarded to")
+				"hint", "the application may be using this port; it must listen only on the forwarding address")
 			if !concurrent.Sleep(ctx, time.Second) {
 				return
 			}

@@ -64,8 +64,8 @@ func (g *addressGuard) refresh(ctx context.Context) time.Duration {
 	case nodesAreOnLoopback:
 		g.loopbackErr = nil
 	default:
-		g.loopbackErr = fmt.Errorf("%w: loopback address; register the instance with a routable address "+
-			"(this machine's address is %s)", errProhibited, local)
+		g.loopbackErr = fmt.Errorf("%w: instance has a loopback address; "+
+			"register it with a routable address (this machine's address is %s)", errProhibited, local)
 	}
 
 	isOutage := err != nil && !errors.Is(err, client.ErrUnauthorized)
@@ -80,8 +80,8 @@ func (g *addressGuard) check(ctx context.Context, address netip.Addr) error {
 	isLoopback := !address.IsValid() // A target with only a port is on this machine.
 	for _, a := range ipaddr.Destinations(address) {
 		if a.IsLinkLocalUnicast() || ipaddr.IsMetadataService(a) {
-			return fmt.Errorf("%w: link-local or cloud metadata address; "+
-				"register the instance with a routable address", errProhibited)
+			return fmt.Errorf("%w: instance has a link-local or cloud metadata address; "+
+				"register it with a routable address", errProhibited)
 		}
 		if a.IsLoopback() || a.IsUnspecified() { // As a target, both mean this machine.
 			isLoopback = true

@@ -138,7 +138,8 @@ type Proxy struct {
 func Start(c Config) (*Proxy, error) {
 	for _, target := range c.Ingress {
 		if _, isService := hostname.Service(target); !isService {
-			return nil, fmt.Errorf("invalid ingress target %q: must be a service host name", target)
+			return nil, fmt.Errorf("invalid ingress target %q: must name a service, "+
+				"as in payments or payments.service.muster", target)
 		}
 	}
 	ctx, abort := context.WithCancel(context.Background())

@@ -73,7 +73,7 @@ func (p *Proxy) destination(ctx context.Context, r *http.Request) (service strin
 		hops += strings.Count(via, " "+proxyName)
 	}
 	if hops > maxHops {
-		return "", fmt.Errorf("%w: check whether a proxy's address is registered as an instance of %q", errLoop, host)
+		return "", fmt.Errorf("%w: an instance of %q may be registered with the address of a proxy", errLoop, host)
 	}
 	service, isService := hostname.Service(host)
 	if !isService {

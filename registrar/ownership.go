@@ -27,7 +27,7 @@ func (e *ConflictError) Error() string {
 	owner := cmp.Or(e.Other.Metadata[OwnerKey], "an application or operator")
 	text := fmt.Sprintf("already registered as %s by %s", e.Other.ID, owner)
 	if e.Other.Expired {
-		text += "; the existing instance's lease has expired; deregister it if it is no longer running"
+		text += "; that instance's lease has expired, so deregister it if it is no longer running"
 	}
 	return text
 }

@@ -180,7 +180,7 @@ func (l *Loop) keepRegistered(ctx context.Context, owner *Owner) {
 			isFirst := heartbeat == nil
 			if isFirst && len(l.newest().entries) == 0 && !MayBeEmpty(owner.Name) {
 				l.log.Warn("source has no instances to register yet",
-					"hint", "if this is unexpected, check the sync settings and the labels")
+					"hint", "if this is unexpected, check the 'muster sync' settings and the labels in the source")
 			}
 			reconcileErr = l.reconcile(ctx, owner)
 		case <-heartbeat:
@@ -348,7 +348,7 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 		if lost > 0 && !l.comparisonIsDue() {
 			l.log.Warn("instances were deregistered or replaced by another client",
 				"owner", owner.Name, "instances", lost,
-				"hint", "if 'muster sync' runs for several sources, give each sync a unique name")
+				"hint", "if you run a sync process for each of several sources, give each process a unique name")
 			l.compareAfter(0)
 		}
 	}
@@ -428,7 +428,7 @@ func (l *Loop) Metrics() []prometheus.Collector {
 	}
 	return []prometheus.Collector{
 		metric.Gauge("muster_sync_instances",
-			"Number of instances that this sync keeps registered.", nil, count(&l.instances)),
+			"Number of instances that this sync process keeps registered.", nil, count(&l.instances)),
 		metric.Gauge("muster_sync_refused_entries",
 			"Number of source entries rejected because they are invalid, unreadable or not permitted by the token.",
 			nil, count(&l.refused)),

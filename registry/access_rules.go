@@ -91,7 +91,7 @@ func (a *Access) Callable(instances []Instance) []Instance {
 		if !instances[n].Identity {
 			instances[n].Maintenance = Maintenance{
 				Enabled: true,
-				Reason:  "access rules are enforced, but the instance has no identity",
+				Reason:  "access rules are enforced, but the instance has no mTLS identity",
 			}
 		}
 	}

@@ -29,8 +29,8 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 // [ErrCheckNotFound] if the named check does not exist.
 //
 // If the check argument is not empty, the report updates that check; see [Revision.SetCheckResult].
-// Otherwise, the report applies to the instance as a whole, and [Instance.ReportedBy] is set to the
-// last argument, which is the sender's registration ID.
+// Otherwise, the report applies to the instance as a whole, and [Instance.ReportedBy] records the
+// sender's registration ID, given in the by argument.
 func (r Revision) ReportHealth(old *Instance, check string, report Report, by string) (*Instance, error) {
 	if check != "" {
 		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
@@ -82,8 +82,8 @@ func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 // SetMaintenance returns a copy of old with maintenance mode turned on or off, according to
 // m.Enabled. If nothing changes, it returns old. When turning maintenance off, it ignores m.Reason.
 //
-// If the instance is in maintenance because its whole host is, turning maintenance off has no
-// effect.
+// Turning maintenance off has no effect if the instance inherited its maintenance mode from its
+// host.
 func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	m.Host = ""
 	if !m.Enabled {
@@ -101,8 +101,8 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	return &next
 }
 
-// SetExpired returns a copy of old with its lease marked as expired. If expired is false, the
-// copy's lease is restarted instead. Watchers are notified only if [Instance.Expired] changes.
+// SetExpired returns a copy of old whose lease is marked as expired if expired is true, or
+// restarted if it is false. Watchers are notified only if [Instance.Expired] changes.
 //
 // SetExpired returns old itself if the instance has no lease, or if expired is true and the lease
 // has already expired.

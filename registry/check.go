@@ -41,7 +41,7 @@ func (r CheckReason) Validate() error {
 	case "", ReasonRefused, ReasonTimeout, ReasonPartlyReachable, ReasonTTLExpired, ReasonDamped:
 		return nil
 	default:
-		return invalid("reason", "%.100q is not a known reason for an unhealthy check", r)
+		return invalid("reason", "unknown check reason %.100q", r)
 	}
 }
 
@@ -112,8 +112,8 @@ type Check struct {
 
 	// Preserved reports whether a failure of this check is being suppressed. When too many
 	// instances of a service stop responding at once, Muster suspects a network problem and keeps
-	// them in discovery. This safeguard is called self-preservation. While it applies, the check
-	// has the status [Warning].
+	// them in rotation. This safeguard is called self-preservation. While it applies, the check has
+	// the status [Warning].
 	Preserved bool `json:"preserved,omitempty" bexpr:"preserved"`
 
 	// ChangedAt is the time at which Status or Preserved last changed. Initially, it is the time at
@@ -143,9 +143,8 @@ func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy 
 // AwaitsDeregistration reports whether the check's DeregisterAfter timer is running.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// Warns reports whether the check has a [Warning] status that is not caused by a suspected network
-// problem. A network problem is suspected if [Check.Preserved] is set, or if only some nodes can
-// reach the instance.
+// Warns reports whether the check has the status [Warning]. It ignores warnings that point to a
+// network problem, that is, if [Check.Preserved] is set or only some nodes can reach the instance.
 func (c *Check) Warns() bool {
 	aboutNetwork := c.Preserved || c.Reason == ReasonPartlyReachable
 	return c.Status == Warning && !aboutNetwork
@@ -156,14 +155,14 @@ func (c *Check) Warns() bool {
 func (c *Check) Explanation() string {
 	switch {
 	case c.Preserved:
-		return c.Output + "; instance kept in discovery " +
+		return c.Output + "; instance kept in rotation " +
 			"because too many instances in the same service and zone are timing out at once"
 	case c.Reason == ReasonPartlyReachable:
 		return "partly reachable: " + c.Output
 	case c.Reason == ReasonTTLExpired:
 		return "TTL expired: no heartbeat for " + c.TTL.String()
 	case c.Reason == ReasonDamped:
-		return "damped: the instance is flapping and stays out of discovery until its checks have passed for " +
+		return "flap damping: the instance is excluded from discovery until its checks have passed for " +
 			c.HoldTime.String()
 	default:
 		return c.Output

@@ -72,7 +72,7 @@ func New() *Registry {
 //   - If the instance's address or port changed, the report and all check results are discarded,
 //     because they describe a different process.
 //   - If the target of a check changed, the result of that check is discarded.
-//   - If the update adds the instance's first checks, any result from
+//   - If the update adds checks to an instance that had none, any result from
 //     [Registry.ReportDefaultCheck] is reset to healthy.
 //
 // Registering with a different [Instance.RegistrationID] is an update, even if all other fields are
@@ -133,8 +133,8 @@ func (r *Registry) Deregister(service, id string) error {
 // [ErrInstanceNotFound], [ErrCheckNotFound] or [ErrInvalid].
 //
 // If the instance itself is reported as unhealthy or unknown, it is excluded from discovery even if
-// its checks pass. It stays excluded until it is reported as healthy again. The status of a named
-// check is less permanent: the next run of that check can overwrite it.
+// its checks pass. It stays excluded until it is reported as healthy again. In contrast, a status
+// reported for a named check can be overwritten the next time that check runs.
 func (r *Registry) ReportHealth(service, id, check string, report Report) error {
 	service = FoldName(service)
 	report = report.Normalize()
@@ -159,8 +159,8 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 // [Instance.Reported]. The health package runs a default check for instances that define no checks
 // of their own. Errors match [ErrInstanceNotFound] or [ErrInvalid].
 //
-// A status that was set manually with [Registry.ReportHealth] takes precedence, with one exception:
-// a failed check overrides a healthy status.
+// A status that was set manually with [Registry.ReportHealth] takes precedence over the default
+// check, unless the manual status is healthy and the check fails.
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()

@@ -13,8 +13,8 @@ type Snapshot struct {
 	Service string // the service name, in lowercase
 
 	// Index is the registry index of the most recent change to the service. It never decreases
-	// during a watch. If the service has not existed since the watch began, Index is zero. If the
-	// service is removed during the watch, Index is at least the index of the removal.
+	// during a watch. Index is zero if the service has not existed at any point during the watch.
+	// If the service is removed during the watch, Index is at least the index of the removal.
 	Index uint64
 
 	Instances []Instance // all instances regardless of status, sorted by ID
@@ -52,7 +52,7 @@ func (c *Change) Occurred() bool { return c != nil && c.happened.Load() }
 func (c *Change) Done() <-chan struct{} { return c.done }
 
 // Snapshot returns the current state of a service, along with a [Change] that signals the next
-// update. Updates that are not sent to watchers do not trigger the Change. If the service does not
+// update. Only updates that are visible to watchers trigger the Change. If the service does not
 // exist, the snapshot has no instances, and adding any service triggers the Change.
 func (r *Registry) Snapshot(service string) (snapshot Snapshot, next *Change) {
 	return r.services.Load().snapshot(service)

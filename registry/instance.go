@@ -14,7 +14,7 @@ const DefaultWeight = 100
 
 // Instance is one running copy of a service.
 //
-// The client sets the fields from Service through RegistrationID. The registry sets the remaining
+// The client sets the fields up to and including RegistrationID. The registry sets the remaining
 // fields and ignores any values supplied for them. You can therefore read an instance from the
 // registry and register it again unchanged.
 //
@@ -93,9 +93,9 @@ type Instance struct {
 
 	// MaintenanceBy identifies the client that put the instance into maintenance.
 	//
-	// The server uses this field to share memory fairly among clients. It remembers the maintenance
-	// state of deregistered instances, up to a size limit. At the limit, it evicts entries from the
-	// client that is using the most memory.
+	// The server remembers the maintenance state of deregistered instances, up to a memory limit.
+	// When it reaches the limit, it uses this field to evict entries of the client that uses the
+	// most memory.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
 	// Superseded lists this instance's previous registration IDs, newest first. At most four are

@@ -37,7 +37,7 @@ type Policy struct {
 	PinHeader string `json:"pin_header,omitempty"`
 
 	// Timeout is the time limit for a whole call, including retries. TryTimeout is the time limit
-	// for each attempt. Neither limit applies once the response headers have arrived.
+	// for each try. Neither limit applies once the response headers have arrived.
 	Timeout    Duration `json:"timeout,omitempty"`
 	TryTimeout Duration `json:"try_timeout,omitempty"`
 
@@ -113,9 +113,9 @@ type Route struct {
 // longest matching prefix, or the policy's own settings if no route matches. The returned Timeout
 // is never nil, but it may point to zero, which means no timeout.
 //
-// Fields that the route leaves unset are inherited from the policy, with one exception. If the
-// route sets Timeout to zero or to more than the policy's Timeout, TryTimeout is not inherited,
-// because it would cut off the slow calls that the route is meant to allow.
+// Fields that the route leaves unset are inherited from the policy, with one exception. TryTimeout
+// is not inherited if the route's Timeout is zero or greater than the policy's. This keeps
+// TryTimeout from cutting off the slow calls that the route is meant to allow.
 func (p *Policy) RouteFor(path string) Route {
 	var best Route
 	for _, r := range p.Routes {

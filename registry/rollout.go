@@ -63,10 +63,10 @@ type Rollout struct {
 
 // RolloutDetails holds the informational fields of a [Rollout], which do not affect load balancing.
 type RolloutDetails struct {
-	ID        uint64        `json:"id"` // the index at which the rollout started
+	ID        uint64        `json:"id"` // the log index at which the rollout started
 	StartedAt Time          `json:"started_at"`
 	Since     Time          `json:"since"`           // when the state last changed
-	Reason    RolloutReason `json:"reason,omitzero"` // the reason for the verdict
+	Reason    RolloutReason `json:"reason,omitzero"` // why the rollout ended
 }
 
 // Share returns the percentage of traffic that the canary should receive, rounded down to two

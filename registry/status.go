@@ -51,7 +51,7 @@ func (i *Instance) OnlyExpired() bool {
 	return i.Expired && revived.Discoverable()
 }
 
-// Preserved reports whether the instance is being kept in discovery even though it does not respond
+// Preserved reports whether the instance is being kept in rotation even though it does not respond
 // to a health check. This safeguard, called self-preservation, applies when too many instances of a
 // service stop responding at once; see [Check.Preserved].
 func (i *Instance) Preserved() bool {

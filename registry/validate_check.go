@@ -212,7 +212,7 @@ func validateHeaders(field string, headers map[string]string) error {
 	for _, name := range slices.Sorted(maps.Keys(headers)) {
 		canonical := textproto.CanonicalMIMEHeaderKey(name)
 		if other, ok := seen[canonical]; ok {
-			return invalid(field, "%q and %q are the same header", other, name)
+			return invalid(field, "%q and %q are duplicates; header names are case-insensitive", other, name)
 		}
 		seen[canonical] = name
 
@@ -246,7 +246,7 @@ func notHostRune(r rune) bool { return !isAlphanumeric(r) && !strings.ContainsRu
 func forbiddenHeader(name string) string {
 	switch textproto.CanonicalMIMEHeaderKey(name) {
 	case "Authorization", "Proxy-Authorization", "Cookie":
-		return "the secret would be visible to any client that can read the registry; " +
+		return "its value would be visible to any client that can read the registry; " +
 			"serve the health endpoint without authentication"
 	case "Connection", "Content-Length", "Expect", "Http2-Settings", "Keep-Alive", "Proxy-Authenticate",
 		"Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade":

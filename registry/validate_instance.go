@@ -176,7 +176,7 @@ func (i *Instance) validateChecks() error {
 		}
 		if first := i.checkIndex(name); first != n {
 			return invalid(field+"name", "must be unique within the instance, but checks[%d] is also named %q; "+
-				"the name defaults to the check type", first, name)
+				"a check without a name is named after its type", first, name)
 		}
 	}
 	return nil

@@ -28,7 +28,7 @@ func (c Config) Validate() error {
 		return c.invalid("ID", c.ID, "must be 1 to 63 letters, digits, dots, dashes or underscores")
 	}
 	if c.DataDir == "" {
-		return fmt.Errorf("%s is required: choose a directory for the Raft log and the state", c.nameOf("DataDir"))
+		return fmt.Errorf("%s is required: choose a directory for the node's Raft log and state", c.nameOf("DataDir"))
 	}
 
 	for _, a := range c.addresses() {

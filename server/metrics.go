@@ -36,9 +36,10 @@ func (s *Server) registerMetrics() error {
 		metric.Gauge("muster_disk_free_bytes", "Free space on the data directory's file system, in bytes.", nil,
 			func() float64 { return float64(s.disk.Latest().Free) }),
 		metric.Gauge("muster_disk_reserve_bytes",
-			"Minimum free disk space, in bytes, below which this node rejects writes.", nil,
+			"Free disk space threshold, in bytes. This node rejects writes when less space is free.", nil,
 			func() float64 { return float64(s.disk.Latest().Reserve) }),
-		metric.Gauge("muster_disk_low", "1 if this node is rejecting writes because its disk is nearly full.", nil,
+		metric.Gauge("muster_disk_low",
+			"Whether this node is rejecting writes because its disk is nearly full (1) or not (0).", nil,
 			func() float64 { return metric.Bool(s.disk.Latest().Low) }),
 		metric.Gauge("muster_raft_log_bytes", "Total size of the entries in the Raft log, in bytes.", nil,
 			func() float64 { return float64(s.member.LogBytes()) }),
@@ -58,7 +59,8 @@ func (s *Server) registerMetrics() error {
 			func() float64 { return float64(s.checker.Stats().Assigned) }),
 		metric.Gauge("muster_checks_running", "Number of health checks in flight on this node.", nil,
 			func() float64 { return float64(s.checker.Stats().Running) }),
-		metric.Gauge("muster_checks_waiting", "Number of health checks queued behind the concurrency limit.", nil,
+		metric.Gauge("muster_checks_waiting",
+			"Number of health checks waiting to run because the concurrency limit has been reached.", nil,
 			func() float64 { return float64(s.checker.Stats().Waiting) }),
 		metric.Counter("muster_check_reports_total",
 			"Number of health check status changes that this node reported to the leader.", nil,
@@ -67,8 +69,8 @@ func (s *Server) registerMetrics() error {
 			"Number of health check failures that this node asked other nodes to confirm.", nil,
 			s.checker.Confirmations),
 		metric.Gauge("muster_check_isolated",
-			"Whether this node appears to be isolated (1) or not (0). "+
-				"An isolated node cannot reach several instances that other nodes can reach.", nil,
+			"Whether this node appears to be isolated (1) or not (0), "+
+				"meaning that several instances are reachable from other nodes but not from this one.", nil,
 			func() float64 { return metric.Bool(s.checker.Isolated()) }),
 		metric.Counter("muster_check_status_changes_total",
 			"Number of health check status changes that this node committed while it was the leader.", nil,
@@ -149,7 +151,7 @@ type servicesCAMetric struct{ dir *auth.NodeDir }
 
 var servicesCAExpiry = prometheus.NewDesc("muster_services_ca_expiry_time_seconds",
 	"Expiry time of the CA that signs service certificates, in seconds since the Unix epoch. "+
-		"The labels contain the fingerprints of this CA and of the trusted CAs.",
+		"The issuer label is this CA's fingerprint, and the trusted label lists the fingerprints of the trusted CAs.",
 	[]string{"issuer", "trusted"}, nil)
 
 func (servicesCAMetric) Describe(out chan<- *prometheus.Desc) { out <- servicesCAExpiry }

@@ -65,7 +65,7 @@ func (c Config) checkJoinPorts() (warnings []string) {
 		}
 		for field, other := range map[string]string{"HTTPAddr": c.HTTPAddr, "PeerAddr": c.PeerAddr} {
 			if port == portOf(other) {
-				warning := fmt.Sprintf("%s %s uses the port of %s instead of the gossip port; did you mean port %s?",
+				warning := fmt.Sprintf("%s %s uses the %s port instead of the gossip port; did you mean port %s?",
 					c.nameOf("Join"), address, c.nameOf(field), gossip)
 				warnings = append(warnings, warning)
 			}

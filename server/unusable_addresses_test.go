@@ -48,7 +48,7 @@ func TestCheckAddresses(t *testing.T) {
 		"local API": {Config{HTTPAddr: "127.0.0.1:7300", PeerAddr: peer, GossipAddr: gossip}, "warning: HTTPAddr"},
 		"join the API": {Config{
 			HTTPAddr: http, PeerAddr: peer, GossipAddr: gossip, Join: []string{"10.0.0.2:7300"},
-		}, "warning: Join 10.0.0.2:7300 uses the port of HTTPAddr"},
+		}, "warning: Join 10.0.0.2:7300 uses the HTTPAddr port"},
 		"join the peer port": {Config{
 			HTTPAddr: http, PeerAddr: peer, GossipAddr: gossip, Join: []string{"10.0.0.2:7301"},
 		}, "port 7302"},

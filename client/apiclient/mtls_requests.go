@@ -43,8 +43,8 @@ func RequestCertificate(ctx context.Context, c *Client, service string) (*auth.S
 			if invalid == nil {
 				return certificate, nil
 			}
-			err = fmt.Errorf("certificate issued by %s failed validation "+
-				"(check for clock skew between this machine and the nodes): %w", node.url, invalid)
+			err = fmt.Errorf("node %s issued an invalid certificate: %w; "+
+				"check for clock skew between this machine and the nodes", node.url, invalid)
 		}
 		failures = append(failures, err)
 		nodes = slices.DeleteFunc(nodes, func(n *endpoint) bool { return n == node })

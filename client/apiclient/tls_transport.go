@@ -115,8 +115,8 @@ func (t *tlsTransport) verifyingIdentity(byName *tls.Config) *tls.Config {
 	config.VerifyConnection = func(s tls.ConnectionState) error {
 		cluster := t.credentials.clusterName.Load()
 		if cluster == nil {
-			return errors.New("cannot verify discovered node: cluster name is unknown " +
-				"because none of the configured addresses has presented a node certificate")
+			return errors.New("cannot verify discovered node: cluster name is not known yet " +
+				"(no node certificate received from any configured address)")
 		}
 		if err := auth.VerifyNode(s.PeerCertificates, byName.RootCAs, *cluster); err != nil {
 			return &tls.CertificateVerificationError{Err: err}
@@ -168,7 +168,7 @@ func explainTLS(err error) error {
 	case is[x509.HostnameError](err):
 		return &TLSError{
 			Err:    err,
-			Advice: "connect using a name listed in the certificate, or add this name with 'muster tls issue'",
+			Advice: "use a host name listed in the certificate, or add the missing name with 'muster tls issue'",
 		}
 	case is[x509.CertificateInvalidError](err):
 		return &TLSError{

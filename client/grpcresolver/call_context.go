@@ -68,8 +68,8 @@ func WithFilter(ctx context.Context, expression string) context.Context {
 // WithStream returns a copy of ctx that tells the load balancer to treat unary RPCs like streams.
 // Use it for long-running calls, such as long polls. Streaming RPCs do not need it.
 //
-// The balancer does not measure the latency of streams. It also ignores open streams when it
-// compares the load on instances for an ordinary call.
+// The balancer does not measure the latency of streams. It also does not count open streams as load
+// when it picks an instance for a unary call.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }

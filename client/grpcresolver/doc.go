@@ -16,7 +16,7 @@
 //     are not interrupted.
 //   - If the source fails, the last known instances remain in use.
 //   - If the leases of most instances expire at once, the resolver assumes that heartbeats are
-//     being lost. Each of those instances stays in use until a connection to it fails.
+//     being lost. Each expired instance is kept in rotation until a connection to it fails.
 //
 // Retries are configured in the gRPC service config; see [WithServiceConfig].
 package grpcresolver

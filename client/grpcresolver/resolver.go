@@ -77,9 +77,9 @@ func WithBalancer(opts ...lb.Option) Option {
 // interceptors, and keepalive settings. Credentials are not included. DialOptions returns the same
 // errors as New.
 //
-// Pass your own dial options after the returned ones. Otherwise, the default service config in the
-// returned options would override your own [grpc.WithDefaultServiceConfig]. If the target's scheme
-// is not "muster", only the keepalive settings have an effect.
+// The returned options set a default service config. Pass your own dial options last, so that your
+// [grpc.WithDefaultServiceConfig] takes precedence. If the target's scheme is not "muster", only
+// the keepalive settings have an effect.
 //
 // On Linux, the keepalive settings close a connection if sent data goes unacknowledged for 15
 // seconds. Pings are sent only every 5 minutes, because by default gRPC servers disconnect clients

@@ -359,7 +359,7 @@ func (c *call) explain(err error) error {
 	if cause := context.Cause(c.ctx); cause != nil {
 		namesCause := errors.Is(err, cause) || errors.Is(err, c.ctx.Err())
 		if !namesCause {
-			err = fmt.Errorf("%w; last attempt failed: %w", cause, err)
+			err = fmt.Errorf("%w; last try failed: %w", cause, err)
 		}
 	}
 	if c.notRetried != nil {

@@ -14,9 +14,9 @@
 // # Guarantees
 //
 //   - With the default options, a call that would succeed with plain net/http receives the same
-//     response through the mesh. The one exception is a service whose connections keep timing out.
-//     The transport then lets only one call at a time try to connect to each instance, and other
-//     calls fail fast. An instance returns to normal as soon as it accepts a connection.
+//     response through the mesh. There is one exception: if connections to a service keep timing
+//     out, the transport allows only one pending dial per instance, and other calls fail fast. An
+//     instance returns to normal as soon as it accepts a connection.
 //   - A request that may have reached an instance is retried only if its method is idempotent, or
 //     if the caller or the service's policy allows it. By default, it is retried at most once. A
 //     request that was never sent can be retried on another instance regardless of its method.
@@ -25,8 +25,8 @@
 //     any retry goes to the baseline version.
 //   - Retries and hedged requests stay within the service's retry budget. Resending a request
 //     because a reused connection was closed does not count against the budget.
-//   - If every attempt fails, the caller gets the last response received. An error is returned only
-//     if there was no response at all.
+//   - If every try fails, the caller gets the last response received. An error is returned only if
+//     there was no response at all.
 //   - For load balancing, a call counts as in flight until the response headers arrive. A truncated
 //     response body still counts as a failure of the instance.
 //

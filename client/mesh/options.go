@@ -61,7 +61,8 @@ func (o *options) validate() error {
 	case o.tryTimeout != nil && *o.tryTimeout < 0:
 		return fmt.Errorf("%w: WithTryTimeout: %v is negative; use 0 for no limit", ErrInvalid, *o.tryTimeout)
 	case h != nil && !h.isValid():
-		return fmt.Errorf("%w: WithHedging: %+v: After must be positive and Max must not be negative", ErrInvalid, *h)
+		return fmt.Errorf("%w: WithHedging: After must be positive and Max must not be negative, got %+v",
+			ErrInvalid, *h)
 	}
 	return nil
 }
@@ -98,9 +99,9 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 	return func(o *options) { o.serviceOf = serviceOf }
 }
 
-// WithTryTimeout sets the per-try timeout, which limits how long each attempt waits for the
-// response headers. Zero means no limit. The default comes from the service's policy; if the policy
-// sets no timeout, there is no limit.
+// WithTryTimeout sets the per-try timeout, which limits how long each try waits for the response
+// headers. Zero means no limit. The default comes from the service's policy; if the policy sets no
+// timeout, there is no limit.
 //
 // The wait for the response headers begins once the request body has been sent. The same timeout
 // also applies to each earlier step: connecting to the instance, and writing each part of the body.
@@ -108,8 +109,8 @@ func WithServices(serviceOf func(*url.URL) (service string, ok bool)) Option {
 func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTimeout = &d } }
 
 // WithRetries sets the maximum number of retries per call, overriding the service's policy. Zero
-// disables retries. A retry does not count toward the limit if the request was never sent, for
-// example because the connection was refused.
+// disables retries. Retrying a request that was never sent, for example because the connection was
+// refused, does not count toward the limit.
 //
 // If neither this option nor the policy sets a limit, the default is 1. The default is low for two
 // reasons: a request that crashed one instance could crash the next, and retries multiply along a
@@ -181,8 +182,8 @@ func WithKey(ctx context.Context, key string) context.Context {
 
 // WithStream returns a copy of ctx that marks calls as long-lived, such as long polls. The load
 // balancer does not measure the latency of these calls, and does not count them as load when it
-// picks an instance for an ordinary call. There is no need to use WithStream for server-sent events
-// or connection upgrades, which are detected automatically.
+// picks an instance for a short-lived call. There is no need to use WithStream for server-sent
+// events or connection upgrades, which are detected automatically.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }

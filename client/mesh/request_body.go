@@ -14,7 +14,7 @@ import (
 )
 
 // errBodyReturned is what a try reads if the call has taken the body back.
-var errBodyReturned = errors.New("mesh: request body is in use by another attempt")
+var errBodyReturned = errors.New("mesh: request body is in use by another try of the same call")
 
 // maxSmallBody is the length up to which a body is copied. net/http recognizes a body in memory by
 // its type, and then sends it in one packet with the headers.

@@ -24,9 +24,9 @@ var (
 	ErrInvalid = errors.New("invalid mesh option")
 )
 
-// TryError is returned when a call fails after one or more attempts to reach an instance. If there
-// were several attempts, the error describes the last one that sent the request. If none of them
-// sent the request, the error describes why, such as a failure to connect.
+// TryError is returned when a call fails after trying at least one instance. It describes the last
+// try that sent the request. If the request was never sent, it gives the reason, such as a failure
+// to connect.
 type TryError struct {
 	Service  string
 	Instance string // instance ID
@@ -51,7 +51,7 @@ func (e *TryError) Error() string {
 // Unwrap returns the underlying error.
 func (e *TryError) Unwrap() error { return e.Err }
 
-// Timeout reports whether the attempt timed out. It is called by [url.Error.Timeout].
+// Timeout reports whether the try timed out. It is called by [url.Error.Timeout].
 func (e *TryError) Timeout() bool {
 	t, ok := errors.AsType[interface {
 		error

@@ -1,5 +1,5 @@
-// Package outcome classifies the result of a single attempt to call an instance. The HTTP, gRPC and
-// TCP clients produce exactly one [Outcome] per attempt. Retries, load balancing, call reports,
+// Package outcome classifies the result of sending a call to one instance (a "try"). The HTTP, gRPC
+// and TCP clients produce exactly one [Outcome] per try. Retries, load balancing, call reports,
 // telemetry and the proxy's error responses are all based on that Outcome.
 package outcome
 

@@ -197,6 +197,6 @@ func appendError(err error) error {
 		return fmt.Errorf("%w: the leader could not enqueue the write within %s; "+
 			"its disk or CPU may be too slow", fault.ErrOverloaded, enqueueTimeout)
 	default: // leadership lost, shutdown, a failed disk
-		return fault.Unknown(fmt.Errorf("%w confirmed the write: %w", fault.ErrNoLeader, err))
+		return fault.Unknown(fmt.Errorf("%w: write was not confirmed: %w", fault.ErrNoLeader, err))
 	}
 }

@@ -67,8 +67,8 @@ func (n *Node) Problem() error {
 		return err
 	}
 	if n.slowDisk.Load() {
-		return fmt.Errorf("disk writes are taking longer than %s, so this node cannot vote in time during elections; "+
-			"use a faster disk or increase the raft-multiplier setting", n.Scaled(slowSync))
+		return fmt.Errorf("disk writes are taking longer than %s, which is too slow for this node to vote in "+
+			"elections; use a faster disk or increase the raft-multiplier setting", n.Scaled(slowSync))
 	}
 	return nil
 }

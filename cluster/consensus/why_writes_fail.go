@@ -97,7 +97,7 @@ func (n *Node) describeNoLeader(follows string, members peer.View) error {
 	}
 
 	var unresponsive []string
-	advice := "start these nodes or restore network connectivity"
+	advice := "start the unreachable nodes or restore network connectivity"
 	for _, e := range members.Filter(func(e peer.Entry) bool { return e.Voter && !e.Responds() }) {
 		unresponsive = append(unresponsive, n.peers.LabelOf(e.RaftID))
 		if auth.IsTLSError(e.Err) {

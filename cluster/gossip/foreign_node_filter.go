@@ -89,7 +89,7 @@ func (f memberFilter) checkCluster(node *memberlist.Node) error {
 			"node", info.Name, "address", node.Address(), "cluster", info.ClusterID, "own_cluster", ownCluster,
 			"hint", "all join addresses must belong to the same cluster")
 	}
-	return fmt.Errorf("%w: it belongs to %s, not to %s", errNotMember, info.ClusterID, ownCluster)
+	return fmt.Errorf("%w: node is in cluster %s, expected %s", errNotMember, info.ClusterID, ownCluster)
 }
 
 // forget hides a node. The node still counts for [peer.MaxMembers], because memberlist keeps it.

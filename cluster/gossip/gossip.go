@@ -136,7 +136,7 @@ func New(c Config, self peer.Info, tls *auth.NodeDir, log *slog.Logger) (*Gossip
 	joined.ClusterID = strings.Repeat("0", ulid.EncodedSize)
 	if size := len(encodeMeta(joined)); size > maxMeta {
 		return nil, fmt.Errorf("the node's name, addresses, zone and metadata total %d bytes, "+
-			"which exceeds the gossip limit of %d: shorten the node-meta setting", size, maxMeta)
+			"which exceeds the gossip limit of %d bytes; shorten the node-meta setting", size, maxMeta)
 	}
 	if c.Resolve == nil {
 		c.Resolve = Resolve

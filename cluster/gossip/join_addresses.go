@@ -188,7 +188,7 @@ func joinAt(list *memberlist.Memberlist, address string) error {
 		return fmt.Errorf("%w; check that both nodes have certificates for the same cluster "+
 			"and trust each other's CA in ca.crt", err)
 	case mentions("decrypt"):
-		return fmt.Errorf("%w; check that both nodes use the same gossip.keys", err)
+		return fmt.Errorf("%w; check that both nodes use the same gossip.keys file", err)
 	case slices.ContainsFunc([]string{"invalid msgType", "EOF", "read tcp", "tls:"}, mentions):
 		return fmt.Errorf("%w; check that this is a node's gossip address, "+
 			"and that tls-dir is set on both nodes or on neither", err)

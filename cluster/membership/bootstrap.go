@@ -88,7 +88,7 @@ func missingVoters(expected int, voters, nodes []peer.Info) error {
 
 	reasons := []string{fmt.Sprintf(
 		"found %d of %d expected voters (%s); start the others with bootstrap-expect set to %d, "+
-			"and add the gossip address of a running voter to their join setting",
+			"and with a running voter's gossip address in the join setting",
 		len(voters), expected, strings.Join(names, ", "), expected)}
 	for _, n := range nodes {
 		if canFormCluster(n) && n.BootstrapExpect != expected {
@@ -164,8 +164,8 @@ func (m *Manager) callVoters(ctx context.Context, call rpc.Method[bootstrapVote,
 		// node.
 		if errors.Is(err, fault.ErrNotLeader) {
 			return fault.Conflictf("cannot bootstrap with node %q: "+
-				"it is shutting down, or a different node is listening on its peer address %s; "+
-				"if this persists, check its peer-addr and advertise-peer settings",
+				"the node is shutting down, or a different node is listening on peer address %s; "+
+				"if this persists, check the node's peer-addr and advertise-peer settings",
 				voter.Name, voter.PeerAddr)
 		}
 		if errors.Is(err, peer.ErrUnreachable) {

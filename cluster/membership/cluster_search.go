@@ -68,7 +68,7 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 		first := vote.Voters[0]
 		return waitingError{fmt.Errorf(
 			"bootstrap of cluster %s is incomplete: waiting for node %q at %s; "+
-				"restart that node or, if it is permanently lost, empty the data directories of all initial voters",
+				"restart that node. If it is permanently lost, empty the data directories of all initial voters",
 			vote.ClusterID, first.Name, first.PeerAddr)}
 	case len(members) > 0:
 		return m.joinVia(ctx, members)

@@ -45,8 +45,8 @@ func (m *Manager) joinVia(ctx context.Context, members []peer.Info) error {
 	}
 	if len(errs) == 0 {
 		return waitingError{fmt.Errorf(
-			"cannot join cluster %s because it has no leader; start enough voters to restore quorum, "+
-				"or, if a majority has lost its data, run 'muster recover' on a surviving node such as %q",
+			"cannot join cluster %s because it has no leader; start enough voters to restore quorum. "+
+				"If a majority of voters have lost their data, run 'muster recover' on a surviving node such as %q",
 			members[0].ClusterID, members[0].Name)}
 	}
 	return errors.Join(errs...)
@@ -87,7 +87,7 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		len(node.PeerAddr) > memberlist.MetaMaxSize
 	malformed := node.Name == "" || peer.ParseMember(node.RaftAddress()) != node
 	if tooLong || malformed {
-		return errors.New("node name, Raft ID or address is empty, too long, or contains '/' or '@'")
+		return errors.New("invalid node name, Raft ID or address: value is empty, too long, or contains '/' or '@'")
 	}
 
 	for _, other := range m.leaderView() {
@@ -96,8 +96,8 @@ func (m *Manager) checkJoin(node peer.Member) error {
 		}
 		sameName := other.Name == node.Name || other.CurrentName() == node.Name
 		if sameName && other.FailingFor < replaceAfter {
-			return fmt.Errorf("the name %q is in use by another member (%s); set a different node-id, "+
-				"or, to replace that node, wait until it has been unreachable for %s",
+			return fmt.Errorf("the name %q is in use by another member (%s); set a different node-id. "+
+				"To replace that member instead, wait until it has been unreachable for %s",
 				node.Name, other.RaftID, replaceAfter)
 		}
 	}

@@ -153,7 +153,7 @@ func (r identityRecord) canVote(v bootstrapVote) error {
 	case r.Vote != nil && !r.Vote.equal(v):
 		return fault.Conflictf("node has already agreed to bootstrap cluster %s", r.Vote.ClusterID)
 	case blockedBySeenCluster:
-		return fault.Conflictf("node previously saw cluster %s and will not bootstrap a second one. %s",
+		return fault.Conflictf("node previously discovered cluster %s and will not bootstrap a new cluster. %s",
 			strings.Join(r.SeenClusters, " and "), seenClusterAdvice)
 	}
 	return nil

@@ -52,10 +52,10 @@ const seenClusterAdvice = "To join that cluster, add one of its running nodes to
 func (id *Identity) describeSeen(ids []string) error {
 	found := "No member of that cluster is responding at the join addresses"
 	if last := id.lastSeen.Load(); last != nil && time.Since(last.at) < recentContact {
-		found = fmt.Sprintf("A member of that cluster is running on %s and recently contacted this node, "+
-			"possibly because this node's address used to belong to another member. "+
-			"However, the cluster cannot be reached through the join addresses", last.host)
+		found = fmt.Sprintf("That cluster cannot be reached through the join addresses, "+
+			"but a member running on %s recently contacted this node "+
+			"(this node's address may have belonged to another member)", last.host)
 	}
-	return fmt.Errorf("this node previously saw cluster %s and will not bootstrap a second one. %s. %s",
+	return fmt.Errorf("this node previously discovered cluster %s and will not bootstrap a new cluster. %s. %s",
 		strings.Join(ids, " and "), found, seenClusterAdvice)
 }

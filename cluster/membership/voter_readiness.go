@@ -57,9 +57,9 @@ func (m *Manager) VoteError() error {
 		return nil
 	}
 	return fmt.Errorf("%w: this node is serving requests but is not a voter yet; "+
-		"do not stop other nodes until it is promoted, "+
-		"which happens once it is healthy and all voters are responding "+
-		"(a voter is ignored after being unreachable for %s)",
+		"do not stop other nodes until it is promoted. "+
+		"Promotion requires this node to be healthy and all voters to respond, "+
+		"except those that have been unreachable for at least %s",
 		fault.ErrNotReady, replaceAfter)
 }
 

@@ -154,7 +154,8 @@ func (p *Port) limitCall(
 				"%w (limit=peer_call_time): peer RPC request was not fully received within %s",
 				fault.ErrOverloaded, requestTimeout)
 		case isMember && !p.CallMemory.keep(memory, keepUpTo):
-			return nil, fmt.Errorf("%w (limit=peer_call_memory): other peer RPCs are using all %d MiB on node %s",
+			return nil, fmt.Errorf(
+				"%w (limit=peer_call_memory): the %d MiB memory budget for peer RPCs is exhausted on node %s",
 				fault.ErrOverloaded, p.CallMemory.capacity>>20, p.self.Addr)
 		}
 		return request, err

@@ -33,7 +33,7 @@ var (
 // call has not reached one: it was too large or unknown, or the node was overloaded.
 func (p *Port) Call(ctx context.Context, to Address, name string, request []byte) ([]byte, error) {
 	if len(request) > maxRequest {
-		return nil, fmt.Errorf("call node %s: request size of %d bytes exceeds the limit of %d",
+		return nil, fmt.Errorf("RPC to node %s: request size of %d bytes exceeds the limit of %d",
 			to.HostPort, len(request), maxRequest)
 	}
 
@@ -55,16 +55,16 @@ func (p *Port) Call(ctx context.Context, to Address, name string, request []byte
 	case errors.Is(err, ErrUnreachable):
 		return nil, err
 	case err != nil:
-		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
+		return nil, fmt.Errorf("RPC to node %s: %w: %w", to.HostPort, ErrNoResponse, err)
 	}
 	defer response.Body.Close()
 
 	received, err := io.ReadAll(io.LimitReader(response.Body, maxResponse+1))
 	switch {
 	case err != nil:
-		return nil, fmt.Errorf("call node %s: %w: %w", to.HostPort, ErrNoResponse, err)
+		return nil, fmt.Errorf("RPC to node %s: %w: %w", to.HostPort, ErrNoResponse, err)
 	case len(received) > maxResponse:
-		return nil, fmt.Errorf("call node %s: %w: reply exceeds the limit of %d bytes",
+		return nil, fmt.Errorf("RPC to node %s: %w: reply exceeds the limit of %d bytes",
 			to.HostPort, ErrNoResponse, maxResponse)
 	case response.StatusCode == http.StatusOK:
 		return received, nil
@@ -201,7 +201,8 @@ func (p *Port) serveCall(w http.ResponseWriter, r *http.Request) {
 		p.config.RecordCluster(theirCluster, r.RemoteAddr, name)
 	}
 	if to := r.Header.Get(headerTo); to != "" && to != p.config.RaftID {
-		writeWrongNode(w, http.StatusMisdirectedRequest, fmt.Errorf("this is node %s, not %s", p.config.RaftID, to))
+		writeWrongNode(w, http.StatusMisdirectedRequest,
+			fmt.Errorf("RPC is addressed to node %s, but this is node %s", to, p.config.RaftID))
 		return
 	}
 

@@ -45,7 +45,7 @@ bank      -         20            no instance was available
 payments  p2        100           status 503 (still failing)
 `)
 	run(t, addr, "calls Payments").want(exitOK, `
-payments in the last 1m: 90 calls/s, 0% failed. 10% of attempts were retries.
+payments in the last 1m: 90 calls/s, 0% failed. 10% of tries were retries.
 
 CALLER    SERVICE   CALLS/S  FAILED  RETRIES  P99
 payments  bank      2        100%    0%       -

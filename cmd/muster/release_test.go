@@ -55,8 +55,8 @@ SERVICE   TIMEOUT  TRY TIMEOUT  RETRIES  ROUTES  AUTO ROLLOUT  SPLIT
 payments  5s       -            -        0       -             2.9=0%
 `)
 	wantWarning("policy payments --delete", "the split 2.9=0% was removed")
-	run(t, addr, "why payments").wantOutput("the share of version 2.10 was set to 0%",
-		"the share of version 3 was set to 2.5%", "the policy was deleted")
+	run(t, addr, "why payments").wantOutput("the traffic share of version 2.10 was set to 0%",
+		"the traffic share of version 3 was set to 2.5%", "the policy was deleted")
 }
 
 func TestRouteWithoutTimeoutIsStored(t *testing.T) {
@@ -163,7 +163,7 @@ func TestRolloutActions(t *testing.T) {
 	}
 
 	run(t, addr, "deregister payments v1").wantSuccess()
-	run(t, addr, "rollout abort payments 2").wantOutput("warning: 2 is still receiving traffic")
+	run(t, addr, "rollout abort payments 2").wantOutput("warning: version 2 is still receiving traffic")
 	run(t, addr, "deregister payments v2").wantSuccess()
 	run(t, addr, "rollout retry payments 2").wantOutput("payments 2 is no longer rejected")
 }
@@ -334,5 +334,6 @@ func TestDoctorNamesAnOldVersionThatReturns(t *testing.T) {
 	m.operator("rollout abort shop 1").wantSuccess()
 	m.operator("doctor").wantOutput("no traffic: old (version 1)", "muster rollout retry shop 1")
 	m.operator("deregister shop new").wantSuccess()
-	m.operator("doctor").wantOutput("shop: all traffic is going to a rejected version")
+	m.operator("doctor").
+		wantOutput("shop: no other version is healthy, so all traffic is going to a rejected version")
 }

@@ -221,7 +221,7 @@ func TestApplicationOnTheNetworkIsToleratedOnlyDuringAMigration(t *testing.T) {
 	line += " --allow-plain"
 	c := start(t, m.addr, line)
 	c.stderr.waitFor(t, "also listening on "+address)
-	const problem = "once access rules are enforced: w1"
+	const problem = "once access rules are enforced): w1"
 	m.operator("enforce web on").wantError(exitConflict, problem)
 	m.operator("enforce web on --force").wantSuccess()
 	m.operator("access web").wantOutput(problem)

@@ -86,7 +86,7 @@ groups:
         expr: muster_state_hash_mismatches{job="muster"} > 0 or muster_state_corrupted{job="muster"} == 1
         for: 30s
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.instance }} has diverged from the state of the other nodes."}
+        annotations: {summary: "The state on {{ $labels.instance }} is corrupted or differs from the state on another node."}
       - alert: MusterServiceMetricsMissing
         # The job is missing, all its scrapes fail, or its token may read no service.
         expr: absent(muster_service_instances{job="muster-services"}) and on () muster_registry_services{job="muster"} > 0
@@ -163,7 +163,7 @@ groups:
           / sum by (service) (rate(muster_proxy_requests_total[5m]) or rate(muster_proxy_tunnels_total[5m])) > 0.05
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "Proxies are not getting responses from {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
+        annotations: {summary: "Proxies are failing to get a response for over 5% of calls to {{ $labels.service }}. Run 'muster why {{ $labels.service }}'."}
       - alert: MusterProxyCacheStale
         expr: muster_proxy_cache_age_seconds > 120
         for: 5m
@@ -178,19 +178,19 @@ groups:
         expr: muster_sync_source_age_seconds > 60
         for: 2m
         labels: {severity: critical}
-        annotations: {summary: "The sync {{ $labels.instance }} cannot read its source, so its instances may be stale. Check its log for the cause."}
+        annotations: {summary: "Sync process {{ $labels.instance }} cannot read its source, so the instances it copied may be stale. Check its log for the cause."}
       - alert: MusterSyncRegistryFailing
         # While its source fails, only the sync from another site updates the registry, and the alert above fires anyway.
         expr: muster_sync_registry_age_seconds > 60 unless muster_sync_source_age_seconds > 60
         for: 2m
         labels: {severity: critical}
-        annotations: {summary: "The sync {{ $labels.instance }} cannot update the registry, so its instances may expire. Check its log for the cause."}
+        annotations: {summary: "Sync process {{ $labels.instance }} cannot update the registry, so the instances it copied may expire. Check its log for the cause."}
       - alert: MusterSyncRejectingEntries
         # The instances of a refused entry stay, so nothing else shows the mistake until they are replaced.
         expr: muster_sync_refused_entries > 0
         for: 3m
         labels: {severity: warning}
-        annotations: {summary: "The sync {{ $labels.instance }} is rejecting entries from its source and will not register new instances for them. Check its log for the cause."}
+        annotations: {summary: "Sync process {{ $labels.instance }} is rejecting some entries in its source, so their new instances are not registered. Check its log for the cause."}
       - alert: MusterSyncDown
         # The second part is for a job that has lost all targets, as when Kubernetes can't replace a pod. It ends after an hour.
         expr: |
@@ -198,4 +198,4 @@ groups:
           or (max by (job) (max_over_time(up{job=~"muster-sync.*"}[1h])) unless on (job) up)
         for: 3m
         labels: {severity: critical}
-        annotations: {summary: "A sync in job {{ $labels.job }} is down. If no sync is running, copied instances drop out of discovery after 15 minutes."}
+        annotations: {summary: "A sync process in job {{ $labels.job }} is down. Unless another one is running, the instances it copied drop out of discovery after 15 minutes."}

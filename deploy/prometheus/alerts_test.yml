@@ -69,7 +69,7 @@ tests:
         eval_time: 10m
         exp_alerts:
           - exp_labels: {severity: critical, service: payments}
-            exp_annotations: {summary: Proxies are not getting responses from payments. Run 'muster why payments'.}
+            exp_annotations: {summary: Proxies are failing to get a response for over 5% of calls to payments. Run 'muster why payments'.}
 
   - name: one of two proxies has lost the registry
     interval: 1m
@@ -287,12 +287,12 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: critical, instance: a}
-            exp_annotations: {summary: "The sync a cannot read its source, so its instances may be stale. Check its log for the cause."}
+            exp_annotations: {summary: "Sync process a cannot read its source, so the instances it copied may be stale. Check its log for the cause."}
       - alertname: MusterSyncRegistryFailing
         eval_time: 3m
         exp_alerts:
           - exp_labels: {severity: critical, instance: b}
-            exp_annotations: {summary: "The sync b cannot update the registry, so its instances may expire. Check its log for the cause."}
+            exp_annotations: {summary: "Sync process b cannot update the registry, so the instances it copied may expire. Check its log for the cause."}
 
   - name: one sync keeps refusing an entry, and one refuses it briefly
     interval: 1m
@@ -304,7 +304,7 @@ tests:
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
-            exp_annotations: {summary: "The sync a is rejecting entries from its source and will not register new instances for them. Check its log for the cause."}
+            exp_annotations: {summary: "Sync process a is rejecting some entries in its source, so their new instances are not registered. Check its log for the cause."}
 
   - name: one sync dies, the pod of one vanishes, and the pod of one is replaced
     interval: 1m
@@ -321,7 +321,7 @@ tests:
         exp_alerts:
           - &dead
             exp_labels: {severity: critical, job: muster-sync, instance: a}
-            exp_annotations: {summary: "A sync in job muster-sync is down. If no sync is running, copied instances drop out of discovery after 15 minutes."}
+            exp_annotations: {summary: "A sync process in job muster-sync is down. Unless another one is running, the instances it copied drop out of discovery after 15 minutes."}
           - exp_labels: {severity: critical, job: muster-sync-gone}
-            exp_annotations: {summary: "A sync in job muster-sync-gone is down. If no sync is running, copied instances drop out of discovery after 15 minutes."}
+            exp_annotations: {summary: "A sync process in job muster-sync-gone is down. Unless another one is running, the instances it copied drop out of discovery after 15 minutes."}
       - {alertname: MusterSyncDown, eval_time: 65m, exp_alerts: [*dead]}

@@ -75,7 +75,7 @@ func run(ctx context.Context, out io.Writer) error {
 	show("all instances are healthy")
 
 	servers["p3"].broken.Store(true)
-	show("p3 passes its health check, but fails calls")
+	show("p3 passes its health check, but returns errors")
 	show("p3's circuit breaker is open")
 	if err := reg.Deregister("payments", "p3"); err != nil {
 		return err

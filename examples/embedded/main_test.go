@@ -18,7 +18,7 @@ func TestOutput(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := `all instances are healthy: map[p1:2 p2:2 p3:2]
-p3 passes its health check, but fails calls: map[failed:2 p1:2 p2:2]
+p3 passes its health check, but returns errors: map[failed:2 p1:2 p2:2]
 p3's circuit breaker is open: map[p1:3 p2:3]
 p1 is reported as unhealthy: map[p2:6]
 p1 is reported as healthy: map[p1:3 p2:3]

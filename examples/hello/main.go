@@ -82,7 +82,7 @@ func send(ctx context.Context, nodes []string, method, path, body string) error 
 		if err == nil || !retry {
 			return err
 		}
-		slog.Warn("trying the next node", "error", err)
+		slog.Warn("request failed, trying the next node", "error", err)
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():

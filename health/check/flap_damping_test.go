@@ -107,7 +107,7 @@ func TestDampedInstanceReturnsAfterTheHoldTime(t *testing.T) {
 	if e.report(passing) != 1 || e.report(passing) != 0 {
 		t.Error("the explanation is not written once")
 	}
-	const want = "damped: the instance is flapping and stays out of discovery until its checks have passed for 30s"
+	const want = "flap damping: the instance is excluded from discovery until its checks have passed for 30s"
 	if c := e.instance("i0").Checks[0]; c.Status != registry.Unhealthy || c.Explanation() != want {
 		t.Errorf("%s: %s; want unhealthy: %s", c.Status, c.Explanation(), want)
 	}

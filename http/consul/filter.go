@@ -82,7 +82,7 @@ func compileFilter(expression string, element reflect.Type) (*filter, error) {
 	}
 	parsed, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
 	if err != nil {
-		return nil, fmt.Errorf("%w; filters support only about three levels of nested parentheses", err)
+		return nil, fmt.Errorf("%w; note that parentheses can be nested only about three levels deep", err)
 	}
 	f := &filter{length: len(expression)}
 	f.holds, err = f.compile(parsed, element)

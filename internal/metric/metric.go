@@ -26,6 +26,6 @@ func Bool(b bool) float64 {
 // docs/reference/limits.md lists them all.
 func Refusals(limit string, value func() uint64) prometheus.Collector {
 	return Counter("muster_limit_exceeded_total", "Total number of requests and connections that this node rejected, "+
-		"delayed or closed because of a limit.",
+		"delayed or closed because a limit was exceeded.",
 		prometheus.Labels{"limit": limit}, value)
 }

@@ -103,7 +103,7 @@ func (k *Keeper) log(kept, healthy int) {
 	switch {
 	case k.Logger == nil || k.keeping == wasKeeping:
 	case k.keeping:
-		k.Logger.Warn("most leases expired, keeping expired instances in rotation",
+		k.Logger.Warn("keeping expired instances in rotation because most of the service's leases have expired",
 			"hint", "the instances may still be healthy; check whether their heartbeats can reach the registry",
 			"service", k.Service, "kept", kept, "healthy", healthy)
 	default:

@@ -1,6 +1,6 @@
 // Package calls tracks which applications call or watch each service, and which calls are failing.
 //
-// Clients count their calls and the attempts within each call, and report these counts to one of
+// Clients count their calls and the tries within each call, and report these counts to one of
 // the nodes. On each node, a [Monitor] keeps the following in memory:
 //
 //   - the reports from clients

@@ -170,7 +170,7 @@ func (ws *Watchers) Acknowledge(owner, id string, index uint64) error {
 	defer ws.mu.Unlock()
 	w, err := ws.find(owner, id)
 	if err != nil {
-		return fmt.Errorf("%w; reconnect to any node to get a new watch ID, then resend the acknowledgment", err)
+		return fmt.Errorf("%w; reconnect to any node to get a new watch ID, then resend the acknowledgement", err)
 	}
 	if index > w.sent {
 		return fmt.Errorf("%w: cannot acknowledge index %d: the last index sent on this watch is %d",

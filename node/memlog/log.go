@@ -106,7 +106,7 @@ func (l *Log) leadership() (leader *Member, term uint64) {
 	return l.leader, l.term
 }
 
-var errNoLeader = fmt.Errorf("%w has been elected", fault.ErrNoLeader)
+var errNoLeader = fmt.Errorf("%w: none has been elected yet", fault.ErrNoLeader)
 
 // commit appends an entry and lets the members apply it. The caller holds the lock.
 func (l *Log) commit(command fsm.Command) (fsm.Result, error) {

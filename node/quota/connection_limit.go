@@ -119,7 +119,7 @@ func (l listener) Accept() (net.Conn, error) {
 
 	if l.all.Reconnecting() {
 		l.all.notice.Do(func() {
-			l.all.log.Info("many clients are reconnecting, allowing extra time for their first heartbeats",
+			l.all.log.Info("many clients are reconnecting; allowing extra time for their first heartbeats",
 				"limit", startPeriod)
 		})
 	}

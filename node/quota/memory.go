@@ -169,7 +169,7 @@ func (m *Memory) refusal(reserved, wanted, capacity int) error {
 		return fmt.Errorf("%w (limit=%s): this node's entire memory quota (%s) is in use by other clients; "+
 			"retry later or try another node", fault.ErrOverloaded, m.Name, size(capacity))
 	}
-	return fmt.Errorf("%w (limit=%s): this client would exceed its share of the node's memory (%s of %s); "+
+	return fmt.Errorf("%w (limit=%s): this client would exceed its share by using %s of the node's %s memory quota; "+
 		"a client may use at most half of the memory that other clients leave free",
 		api.ErrRateLimited, m.Name, size(wanted), size(capacity))
 }

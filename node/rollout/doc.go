@@ -16,7 +16,8 @@
 //   - tries.go implements the underlying statistical tests.
 //   - progress.go lets other nodes query the leader for a rollout's progress.
 //
-// Design decision 41 explains the rules, and simulation_test.go measures how well they perform.
+// The rules are explained in docs/decisions/0041-rollouts-on-the-leader.md, and simulation_test.go
+// measures how well they perform.
 //
 // This package is part of the Muster server. It is not a stable API.
 package rollout

@@ -75,7 +75,7 @@ func AddProgress(ctx context.Context, callLeader rpc.Sender, r *api.Rollout) {
 	case p.BaselineFailing:
 		warning = "most calls to the baseline are failing"
 	case p.Elapsed >= noTrafficWarningDelay && p.Canary.Calls+p.Baseline.Calls == 0:
-		warning = "no traffic was reported; requests are counted only if they go through the SDK, " +
+		warning = "no traffic reported; requests are counted only if they go through the SDK, " +
 			"the proxy or an ingress port"
 	}
 	r.Warning = cmp.Or(r.Warning, warning)

@@ -147,7 +147,7 @@ func TestVerdicts(t *testing.T) {
 		},
 
 		"slow": {
-			tries: slow, state: back, code: registry.VerdictSlowMedian, seconds: 60, says: "latency was 10ms",
+			tries: slow, state: back, code: registry.VerdictSlowMedian, seconds: 60, says: "median latency 10ms",
 		},
 		"slow during the warm-up": {
 			tries: both, phases: []phase{{0, 30, slow}}, state: promoted, code: passed, seconds: 120,

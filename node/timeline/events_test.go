@@ -171,7 +171,7 @@ func TestTwoReleasesAreNotAddedUp(t *testing.T) {
 		00:11 release | p 3 promoted: the reason
 		00:12 change | p 3 started on 2 machines
 		00:16 change | p 1: p1 stopped
-		00:17 release | p 2 is no longer rejected because an operator requested a retry
+		00:17 release | p 2 is no longer rejected: an operator requested a retry
 		00:18 release | p 2 accepted without a comparison: the reason
 		2 releases and 1 rollback`,
 		func(s *script) {
@@ -381,8 +381,8 @@ func TestFailedMachineIsOneEvent(t *testing.T) {
 
 func TestPoliciesAndNodes(t *testing.T) {
 	wantStory(t, `
-		00:00 change | p: the timeout was set to 5s; the share of version 2 was set to 0%
-		00:01 change | p: the timeout changed from 5s to 1s; the share of version 2 was removed
+		00:00 change | p: the timeout was set to 5s; the traffic share of version 2 was set to 0%
+		00:01 change | p: the timeout changed from 5s to 1s; the traffic share of version 2 was removed
 		00:02 change | p: access enforcement was enabled; the timeout was removed; shop was added to the allowed callers
 		00:03 cluster | Muster 0.1 started on n1 after a crash`,
 		func(s *script) {

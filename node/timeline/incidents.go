@@ -18,7 +18,7 @@ const maxRecurrenceGap = 5 * time.Minute
 var resultWords = map[api.Result]string{
 	api.ResultOverloaded:  "with status 429",
 	api.ResultServerError: "with status 5xx",
-	api.ResultRefused:     "because no connection could be opened",
+	api.ResultRefused:     "with connect errors",
 	api.ResultBroken:      "because connections were dropped",
 	api.ResultTimeout:     "with timeouts",
 	api.ResultNoInstance:  "because no instance was available",

@@ -143,9 +143,9 @@ func silence(c *history.Cause) string {
 	text := fmt.Sprintf("no heartbeat for %s", c.Period)
 	switch c.Since {
 	case operation.SinceElection:
-		return text + " since the leader was elected"
+		return text + " after the leader was elected"
 	case operation.SinceNodeLost:
-		return text + " since the node that was relaying heartbeats became unreachable"
+		return text + " after the node forwarding the heartbeats became unreachable"
 	default:
 		return text
 	}

@@ -24,7 +24,7 @@ func rolloutMessage(r *history.RolloutChange) string {
 	case history.StageStarted:
 		return subject + " began its rollout"
 	case history.StageRetried:
-		return subject + " is no longer rejected because an operator requested a retry"
+		return subject + " is no longer rejected: an operator requested a retry"
 	case history.StagePromoted:
 		return subject + " promoted: " + RolloutReason(r.Reason)
 	case history.StageSkipped:
@@ -36,7 +36,7 @@ func rolloutMessage(r *history.RolloutChange) string {
 
 // RolloutReason explains a verdict. It returns "" for a reason without a code.
 func RolloutReason(r registry.RolloutReason) string {
-	const slow = "canary %s latency was %s, versus %s for the baseline"
+	const slow = "canary %s latency %s, baseline %s"
 	canary, baseline := r.Canary, r.Baseline
 	switch r.Code {
 	case registry.VerdictPassed:
@@ -46,17 +46,17 @@ func RolloutReason(r registry.RolloutReason) string {
 		return "accepted manually"
 
 	case registry.VerdictAlreadyRunning:
-		return "it was already running when automatic rollouts were enabled"
+		return "this version was already running when automatic rollouts were enabled"
 	case registry.VerdictNoBaseline:
 		return "no instance of an accepted version was registered"
 	case registry.VerdictBaselineUnhealthy:
 		return fmt.Sprintf("the baseline had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictBaselineFailing:
-		return fmt.Sprintf("most calls to the baseline failed over a period of %s, but most canary calls succeeded",
+		return fmt.Sprintf("most calls to the baseline had been failing for %s, but most canary calls succeeded",
 			registry.RolloutGracePeriod)
 	case registry.VerdictNoTraffic:
 		if canary.Calls+baseline.Calls == 0 {
-			return "no traffic was reported; route requests through the SDK or 'muster proxy'"
+			return "no traffic reported; route requests through the SDK or 'muster proxy'"
 		}
 		return fmt.Sprintf("not enough traffic: %d successful calls to the canary, %d calls to the baseline",
 			canary.Successful, baseline.Calls)

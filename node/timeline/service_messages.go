@@ -136,7 +136,7 @@ var fieldNames = map[history.Field]string{
 	history.FieldTryTimeout:      "per-try timeout",
 	history.FieldAutoRollout:     "rollout duration",
 	history.FieldRetries:         "number of retries",
-	history.FieldSplit:           "share of version",
+	history.FieldSplit:           "traffic share of version",
 }
 
 func fieldLabel(c history.FieldChange) string {

@@ -103,7 +103,7 @@ func preservationOf(s *catalog.Service) *api.Preservation {
 	for i := range s.Instances() {
 		for _, c := range i.Checks {
 			if c.Preserved && i.Preserved() {
-				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances are being kept in discovery "+
+				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances are being kept in rotation "+
 					"even though their checks are failing (for example, %s: %q)",
 					s.Preserved(), s.Healthy(), i.ID, c.Explanation())}
 			}

@@ -76,7 +76,7 @@ func (l *statusLog) logChange(before State, s Status) {
 	case s.State == NoFallback:
 		log.Warn("service cannot fail over: no instances are available at the remote site")
 	case s.State == Refused:
-		log.Warn("service cannot fail over: the sync refused to copy any of the remote site's instances")
+		log.Warn("service cannot fail over: none of the remote site's instances can be copied")
 	case s.State == Down:
 		log.Warn("service has no healthy instances at either site")
 	}

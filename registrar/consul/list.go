@@ -140,8 +140,8 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 		// At the end of a move, Consul's address may lead to Muster. The list would then lack all
 		// copies, and they would be deregistered.
 		if i.owner() == d.Owner {
-			return nil, fmt.Errorf("the source appears to be Muster, not Consul, "+
-				"because it returned instances that sync %s itself registered; check the Consul address", d.Owner)
+			return nil, fmt.Errorf("the source appears to be Muster, not Consul: "+
+				"it returned instances registered by this sync process (%s); check the Consul address", d.Owner)
 		}
 		if i.isApplication() && !i.mayFormLoop() {
 			entries = append(entries, i.entry(d.Owner))

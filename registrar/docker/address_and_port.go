@@ -52,7 +52,7 @@ func innerPort(c details) (network.Port, error) {
 	if len(ports) == 1 && !strings.Contains(ports[0], "-") {
 		return network.ParsePort(ports[0])
 	}
-	return network.Port{}, fmt.Errorf("container does not expose exactly one port; "+
+	return network.Port{}, fmt.Errorf("container exposes either no ports or more than one; "+
 		"set the %s label to the port inside the container", portLabel)
 }
 

@@ -83,7 +83,7 @@ func FromEnvironment() (*Engine, error) {
 func newEngine(newClient func() (*client.Client, error)) (*Engine, error) {
 	library, err := newClient()
 	if err == nil && strings.HasPrefix(library.DaemonHost(), "ssh:") {
-		err = errors.New("ssh is not supported; run the sync on the same host as the container engine")
+		err = errors.New("ssh:// is not supported; run 'muster sync' on the same host as the container engine")
 	}
 	if err != nil {
 		return nil, fmt.Errorf("invalid DOCKER_HOST or DOCKER_CERT_PATH: %w", err)

@@ -43,7 +43,7 @@ func (e *Engine) inspectionFailure() (failure error) {
 			return nil
 		}
 		if !errors.Is(c.err, errNotFound) {
-			failure = fmt.Errorf("failed to inspect any container: %w", c.err)
+			failure = fmt.Errorf("every container inspection failed: %w", c.err)
 		}
 	}
 	return failure

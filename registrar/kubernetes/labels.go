@@ -37,7 +37,8 @@ func (s *endpointSlice) chosenPort() (int, error) {
 			return p.Port, nil
 		}
 	}
-	return 0, fmt.Errorf("invalid %s label %q: must be one of the Pod ports %s", portLabel, wanted, s.describePorts())
+	return 0, fmt.Errorf("invalid %s label %q: must be one of the Pod's ports: %s",
+		portLabel, wanted, s.describePorts())
 }
 
 // describePorts returns a text such as "http (8080), metrics (9090)".

@@ -31,7 +31,7 @@ const (
 
 // ErrPortTaken is passed to [Config.OnRetry] while the instance is registered and a process other
 // than the child is listening on its port.
-var ErrPortTaken = errors.New("another process is listening on its port")
+var ErrPortTaken = errors.New("another process is listening on the instance's port")
 
 // predecessor is an application on this machine from which the instance was taken over.
 type predecessor struct {
@@ -77,7 +77,7 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 	otherListens := len(others) > 0 || probedOther
 	listensItself := holdsPort || probedItself
 	if otherListens && !listensItself {
-		return nil, fmt.Errorf("%s %s is already registered and %w; stop that process or choose another port",
+		return nil, fmt.Errorf("%s %s is already registered: %w; stop that process or choose another port",
 			stored.DisplayService(), stored.ID, ErrPortTaken)
 	}
 	if len(others) > 0 && stored.RegistrationID != "" {
@@ -132,8 +132,8 @@ func (k *keeper) handBackToPredecessor(ctx context.Context) {
 		err = k.replaceOwn(ctx, p.document)
 	}
 	if err != nil {
-		k.OnError(fmt.Errorf("failed to hand the registration back to the previous process, "+
-			"which will re-register on its own: %w", err))
+		k.OnError(fmt.Errorf("failed to restore the previous process's registration "+
+			"(that process will re-register on its own): %w", err))
 	}
 }
 

@@ -56,5 +56,5 @@ func (f FollowHost) Next(old *registry.Instance, at registry.Revision) (*registr
 }
 
 func errFollowsFromHost() error {
-	return invalid("operation", "cannot be submitted directly; it is generated automatically when a host changes")
+	return invalid("operation", "cannot be submitted by a client; the server generates it when a host changes")
 }

@@ -128,7 +128,7 @@ func (l *Loader) errMissingService() error {
 // AddMaintenance adds a record of [MaintenanceTable].
 func (l *Loader) AddMaintenance(key, value []byte) error {
 	if len(value) > maxRetainedRecordBytes {
-		return errors.New("retained maintenance record is too large")
+		return errors.New("maintenance record of a deregistered instance is too large")
 	}
 	m := new(RetainedMaintenance)
 	if err := codec.Decode(value, m.fields); err != nil {
@@ -142,7 +142,7 @@ func (l *Loader) AddMaintenance(key, value []byte) error {
 
 	l.retainedBytes += m.size()
 	if l.retainedBytes > memlimit.Maintenances.Bytes(memlimit.MaxInstances) {
-		return errors.New("too many retained maintenance records")
+		return errors.New("too many maintenance records of deregistered instances")
 	}
 	l.retained = append(l.retained, m)
 	return checkKey(key, m.Service, m.ID)

@@ -1,8 +1,8 @@
 // Package diskspace monitors free space on the disk that holds the data directory.
 //
-// A node with a full disk cannot write its Raft log and must exit. To prevent this, some space is
-// held in reserve. When free space drops below the reserve, the node rejects new writes and gives
-// up leadership, but can still store entries replicated from other nodes.
+// A node with a full disk cannot write its Raft log and must exit. To prevent this, the node
+// rejects new writes and gives up leadership when free space drops below a threshold. It can still
+// store entries replicated from other nodes.
 //
 // This package is part of the Muster server. It is not a stable API.
 package diskspace
@@ -114,7 +114,7 @@ func (m *Monitor) Err() error {
 	if !u.Low {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has only %s free out of %s, but the disk-reserve setting requires %s; "+
+	return fmt.Errorf("%w: %s has only %s free out of %s, but the disk-reserve setting requires %s free; "+
 		"free up space or enlarge the disk to resume writes", fault.ErrDiskFull,
 		m.dir, mebibytes(u.Free), mebibytes(u.Total), mebibytes(u.Reserve))
 }

@@ -94,7 +94,7 @@ func (s *Store) Recover(applied uint64) (fromCheckpoint bool, err error) {
 			applied, log, snapshot.Index)
 	case log.First > snapshot.Index+1:
 		return false, refuse(errSnapshotMissing,
-			"there is a gap between the log (%s) and the newest intact snapshot (index %d)", log, snapshot.Index)
+			"the log contains %s, but the newest intact snapshot ends at index %d", log, snapshot.Index)
 	}
 
 	// To form a cluster, Raft writes the term 1 and then the first entry. If the second write has
@@ -124,7 +124,7 @@ func (s *Store) checkEntries(log extent, snapshot uint64) error {
 			return s.fatal.set(refuse(errCorrupt, "entry %d of Raft log %s: %s", index, s.log.path, err))
 		case !errors.Is(err, raft.ErrLogNotFound): // The log may have a gap that the snapshot covers.
 			s.config.Logger.Warn(
-				"discarding corrupted Raft log entry and all earlier entries; they are already in a snapshot",
+				"found corrupted Raft log entry already covered by a snapshot; discarding it and all earlier entries",
 				"index", index, "reason", err)
 			corrupted = index
 		}

@@ -242,7 +242,7 @@ func (r Ring[T]) Pages(encode func([]byte, T) []byte) iter.Seq[Segment] {
 // that has loaded the records would use that number again.
 func (r Ring[T]) SkipTo(key []byte, maxItems int) (Ring[T], error) {
 	if len(key) != numberSize || r.count >= maxItems {
-		return r, errors.New("invalid sequence number or too many records in table")
+		return r, errors.New("record has an invalid sequence number, or the table has too many records")
 	}
 	r.next = max(r.next, binary.BigEndian.Uint64(key))
 	return r, nil

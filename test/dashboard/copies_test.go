@@ -58,7 +58,7 @@ func TestFailoverShowsItsSiteAndItsBeginning(t *testing.T) {
 	b.await(".event.k-failover", "web failed over and is served from west")
 	b.inspect("failover")
 	b.show("services/web")
-	b.await(".lead", "^It has been "+servedFrom)
+	b.await(".lead", "^This service has been "+servedFrom)
 	b.inspect("failover-service")
 
 	report(t, node, "web", web[0].ID, registry.Healthy, "")

@@ -77,7 +77,7 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	})
 	b.show("services/ledger")
 	b.await(".tries", "<img/src=x>W+ .* l1: <img/src=x>W+")
-	b.await(".lead", `^l1 is failing with <img.* After retries, 0% of all calls are failing\.$`)
+	b.await(".lead", `^l1 is failing with <img.* Overall, 0% of calls are failing after retries\.$`)
 	b.await(".tags", `\+17$`)
 	b.inspect("state-long-cause")
 	b.show("services/search")

@@ -95,11 +95,12 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	b.show("services/payments")
 
 	enableRollouts(t, node, "payments", "30s")
-	b.await(".policy", `Automatic rollouts 30s each Accepted versions 2\.8\.0$`)
+	b.await(".policy", `Automatic rollouts 30s per rollout Accepted versions 2\.8\.0$`)
 
 	good := release{t: t, node: node, old: "2.8.0", version: "2.9.0", ids: []string{"p3"}}
 	good.start()
-	b.await(".rollout", `^Rolling out 2\.9\.0 Step 1 of 2\. Compared for \ds of 30s\. 5% to 2\.9\.0 95% to 2\.8\.0`)
+	b.await(".rollout", `^Rolling out 2\.9\.0 Step 1 of 2\. Comparing with the baseline: \ds of 30s elapsed\. `+
+		`5% to 2\.9\.0 95% to 2\.8\.0`)
 	good.callUntil(func(r api.Rollout) bool { return r.Progress.Canary.Median > 0 && r.Progress.Canary.Calls > 100 })
 	b.await(".rollout", `Step 2 of 2\. .* 33\.33% to 2\.9\.0 66\.67% to 2\.8\.0`)
 	b.await(".steps .present", "^Fair share$")
@@ -120,7 +121,7 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	b.inspect("rollout-rolled-back")
 	b.show("services")
 	b.await(".rollout-badge", `3\.0\.0 rolled back$`)
-	b.await(".services", `version 3\.0\.0 is failing 80% of its tries \(status 5xx\)`)
+	b.await(".services", `version 3\.0\.0 is failing on 80% of tries \(status 5xx\)`)
 	b.inspect("rollout-overview")
 }
 
@@ -140,7 +141,7 @@ func TestRolloutIsChangedAfterAConfirmation(t *testing.T) {
 	b.await(".rollout-badge", `1 accepted without a comparison$`)
 	b.show("services/payments")
 	b.await(".rollout", `^1 was accepted without a comparison .* No instance of an accepted version was registered`)
-	confirm("abort", `^Version 1 will be rejected .* Cancel Abort 1$`)
+	confirm("abort", `^Version 1 will be rejected\. .* Cancel Abort 1$`)
 	b.await(".rollout .error", "no other accepted version")
 	b.inspect("rollout-skipped")
 

@@ -15,7 +15,7 @@ const (
 	pausedTimeouts = 4
 )
 
-var errCandidacyPaused = errors.New("not requesting votes for now, so that another node can win the election")
+var errCandidacyPaused = errors.New("vote requests are paused to let another node win the election")
 
 // candidacy counts the elections that this node has started in consecutive terms.
 type candidacy struct {

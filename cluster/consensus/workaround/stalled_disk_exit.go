@@ -102,7 +102,7 @@ func (g *StallGuard) othersCanContinue(ctx context.Context) bool {
 func (g *StallGuard) handleSyncMajority(ctx context.Context, request syncRequest) (rpc.None, error) {
 	known := slices.DeleteFunc(g.cluster.Voters(), func(id string) bool { return !slices.Contains(request.Voters, id) })
 	if !enoughSucceed(ctx, g, known, request.Majority, callSync, rpc.None{}) {
-		return rpc.None{}, errors.New("disk write was not confirmed by a quorum of voters")
+		return rpc.None{}, errors.New("could not confirm that a quorum of voters can write to disk")
 	}
 	return rpc.None{}, nil
 }

@@ -66,7 +66,7 @@ func CheckRulesOfFile(ctx context.Context, p *cli.Program, service string, old, 
 		return nil
 	}
 	if old.Enforced() {
-		return fmt.Errorf("%w: nothing was changed because this file would allow anyone to call %s; "+
+		return fmt.Errorf("%w: this file would allow anyone to call %s, so nothing was changed; "+
 			"add 'enforce: true' to the file's access section, or run 'muster enforce %[2]s off' first",
 			fault.ErrConflict, service)
 	}
@@ -98,7 +98,7 @@ func checkEnforceable(
 		problems = append(problems, "these callers would be refused: "+firstFew(refused))
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("%w: nothing was changed because %s; see 'muster access %s', or %s",
+		return fmt.Errorf("%w: %s; nothing was changed; see 'muster access %s', or %s",
 			fault.ErrConflict, strings.Join(problems, "; "), service, advice)
 	}
 	if period := time.Duration(access.Period); period > 0 && period < api.CallerRetention {
@@ -143,12 +143,12 @@ func callerListGaps(a *api.ServiceAccess) (problems []string) {
 	}
 	if len(a.Exposed) > 0 {
 		const problem = "these instances listen on a non-loopback address, so they accept any caller " +
-			"and will fail to restart once access rules are enforced: "
+			"(and will fail to restart once access rules are enforced): "
 		problems = append(problems, problem+firstFew(a.Exposed))
 	}
 	if notReported := slices.DeleteFunc(slices.Clone(a.NotReported), isFromOtherSite); len(notReported) > 0 {
-		const problem = "these instances have not reported their callers, " +
-			"possibly because they just started or because they terminate TLS themselves and bypass the rules: "
+		const problem = "these instances have not reported their callers " +
+			"(they may have just started, or they may terminate TLS themselves, which bypasses the rules): "
 		problems = append(problems, problem+firstFew(notReported))
 	}
 	return problems

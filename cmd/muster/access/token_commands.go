@@ -18,7 +18,7 @@ import (
 
 // Token returns the command 'muster token'.
 func Token(p *cli.Program) *cobra.Command {
-	return cli.CommandGroup("token", "Create, list and revoke tokens in a secure cluster",
+	return cli.CommandGroup("token", "Create, list and revoke tokens in a cluster with TLS enabled",
 		tokenCreate(p), tokenList(p), tokenRevoke(p))
 }
 
@@ -63,7 +63,7 @@ to the client's token file, and run 'muster token revoke --old NAME'.`,
 	flags.StringSliceVar((*[]string)(&r.Permissions.Identity), "identity", nil,
 		"allow requesting certificates for this `service`; a trailing * matches a prefix; can be repeated")
 	flags.BoolVar(&r.Permissions.Checks, "checks", false,
-		"allow registering instances with health checks that are run by the nodes")
+		"allow registering instances whose health checks are run by the Muster nodes")
 	flags.BoolVar(&r.Permissions.Metrics, "metrics", false, "allow reading metrics and cluster events")
 	flags.BoolVar(&r.Permissions.Backup, "backup", false, "allow saving snapshots")
 	flags.BoolVar(&r.Permissions.Operator, "operator", false, "grant all permissions")

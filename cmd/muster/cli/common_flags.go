@@ -14,7 +14,8 @@ const commonFlagsAnnotation = "common-flags"
 // addCommonFlags adds the flags that all commands inherit from the root.
 func (p *Program) addCommonFlags(root *cobra.Command) {
 	AddSettings(root.PersistentFlags(), p.Connection.addTo)
-	root.PersistentFlags().String(configFlag, "", "YAML configuration file; use flag names, such as addr, as keys")
+	root.PersistentFlags().String(configFlag, "",
+		"path to a YAML configuration file whose keys are flag names, such as addr")
 }
 
 // LimitCommonFlags lets a command take only the named common flags, because the others would have

@@ -43,9 +43,11 @@ func (c *ConnectionFlags) addTo(flags *pflag.FlagSet) {
 	flags.VarP(&c.Format, "format", "o", "output format")
 	flags.DurationVar(&c.Timeout, "timeout", 30*time.Second, "time limit for the request, including retries")
 	flags.StringVar(&c.Credentials.TokenFile, "token-file", "",
-		"file containing a token for a secure cluster; alternatively, set "+apiclient.EnvToken)
-	flags.StringVar(&c.Credentials.CAFile, "ca-file", "", "CA certificate of a secure cluster (ca.crt)")
-	flags.StringVar(&c.Credentials.TLSDir, "tls-dir", "", "directory containing an operator certificate and ca.crt")
+		"path to a file containing a token, for a cluster with TLS enabled; alternatively, set "+apiclient.EnvToken)
+	flags.StringVar(&c.Credentials.CAFile, "ca-file", "",
+		"path to the CA certificate (ca.crt) of a cluster with TLS enabled")
+	flags.StringVar(&c.Credentials.TLSDir, "tls-dir", "",
+		"path to a directory containing an operator certificate and ca.crt")
 }
 
 // SetLongRunning marks a command that runs until it is stopped. Many machines run such a command with

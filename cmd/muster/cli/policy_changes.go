@@ -90,9 +90,9 @@ func (p *Program) HintIneffectiveShares(s Service, split registry.Split) {
 	}
 	unlistedHaveNoInstance := unlisted == 0 && split.UnlistedShare() > 0
 	if withShare == 0 && withoutShare > 0 {
-		p.Hintf("warning: versions with a 0%% share still receive traffic because no other version is healthy")
+		p.Hintf("warning: only versions with a 0%% share are healthy, so they still receive traffic")
 	} else if withShare > 0 && unlistedHaveNoInstance {
-		p.Hintf("warning: all traffic goes to the versions listed in the split; "+
-			"no other version is healthy, so none can receive the remaining %g%%", split.UnlistedShare())
+		p.Hintf("warning: the split leaves %g%% for unlisted versions, but none of them is healthy, "+
+			"so the listed versions receive all traffic", split.UnlistedShare())
 	}
 }

@@ -32,7 +32,7 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	const status = "run 'systemctl status muster' to check that the node is running"
 	switch {
 	case settings.TLSDir != "":
-		return fmt.Sprintf("a secure node is configured on this machine; use --addr %s with %s; %s",
+		return fmt.Sprintf("a node with TLS enabled is configured on this machine; use --addr %s with %s; %s",
 			address, credentials, status)
 	case address != apiclient.DefaultAddr:
 		return fmt.Sprintf("a node is configured on this machine; use --addr %s; %s", address, status)
@@ -42,7 +42,7 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 		coversDefault := l.String() == apiclient.DefaultAddr || l.Addr().IsUnspecified()
 		if l.Port() == defaultPort && !coversDefault {
 			return fmt.Sprintf("a node appears to be running on this machine; use --addr %s; "+
-				"a secure node also requires %s", l, credentials)
+				"if it has TLS enabled, you also need %s", l, credentials)
 		}
 	}
 	if text != nil {

@@ -15,7 +15,7 @@ import (
 func TestUnreachableAdvice(t *testing.T) {
 	for _, test := range []struct{ settings, listening, want string }{
 		{"", "192.0.2.1:80", "'muster dev'"},
-		{"", "192.0.2.1:7300", "--addr 192.0.2.1:7300; a secure node also requires credentials"},
+		{"", "192.0.2.1:7300", "--addr 192.0.2.1:7300; if it has TLS enabled, you also need credentials"},
 		{"data-dir: /d", "192.0.2.1:80", "if this machine hosts a node"},
 		{"http-addr: n1:7300\ntls-dir: /tls", "192.0.2.1:80", "use --addr n1:7300 with credentials"},
 		{"http-addr: 0.0.0.0:8500\nadvertise-http: n1:8500", "192.0.2.1:80", "--addr n1:8500;"},

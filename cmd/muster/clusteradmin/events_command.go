@@ -82,12 +82,12 @@ func describeEvent(e api.ClusterEvent) string {
 		case api.CauseAfterStop:
 			return fmt.Sprintf("%s; it was stopped at %s", text, cli.LocalTime(e.LastSeen))
 		case api.CauseAfterCrash:
-			return fmt.Sprintf("%s; it had stopped without notice and last responded at %s",
+			return fmt.Sprintf("%s; it had stopped unexpectedly and last responded at %s",
 				text, cli.LocalTime(e.LastSeen))
 		}
 		return text
 	case api.EventStopped:
-		return "stopped; version " + e.Version
+		return "stopped while running version " + e.Version
 	case api.EventUnreachable:
 		if e.LastSeen.IsZero() {
 			return withReason("is unreachable", e.Reason)

@@ -246,7 +246,7 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	r := response.Body
 	if len(r.RolloutsDisabled) > 0 {
 		p.Hintf("warning: automatic rollouts are now disabled for %s, so all versions receive traffic; "+
-			"stop any bad versions, then run 'muster rollout enable SERVICE'",
+			"stop the instances of any faulty version, then run 'muster rollout enable SERVICE'",
 			strings.Join(r.RolloutsDisabled, ", "))
 	}
 	return p.Print(r, fmt.Sprintf("restored %s of %s from %s (index %d)\n",

@@ -173,7 +173,7 @@ func (d *liveDemo) startRollout(ctx context.Context, bad bool) {
 	}
 	d.eventf("Started %d instances of payments %s. Muster starts the rollout automatically.", newInstances, version)
 	if bad {
-		d.eventf("This version is bad: it passes its health checks but fails 20%% of its calls.")
+		d.eventf("This version is bad: it passes its health checks, but 20%% of calls to it fail.")
 	}
 	d.eventf("Watch it at %s/ui/#/services/payments", d.cluster.Nodes[0].URL())
 
@@ -236,7 +236,7 @@ func (d *liveDemo) printTrace() {
 func (d *liveDemo) killLeader(ctx context.Context) {
 	killed := d.cluster.KillLeader(ctx)
 	if killed == nil {
-		d.eventf("Wait until all nodes are ready before killing another; a quorum requires two of the three nodes.")
+		d.eventf("A quorum requires two of the three nodes. Wait until all three are ready, then press k again.")
 		return
 	}
 	d.leader = nil

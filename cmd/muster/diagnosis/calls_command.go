@@ -33,9 +33,11 @@ func Calls(p *cli.Program) *cobra.Command {
 		Long: `Show the traffic between all services, highest failure rate first, followed by the failing instances. If
 a service is given, show its callers, its upstream services and its versions.
 
-A call consists of one or more attempts, shown as "tries" in the output. An attempt fails if it times out, if the
-connection is refused or broken, or if the response has status 5xx or 429. The FAILED column shows the percentage of
-calls that still failed after all retries. The RETRIES column shows the percentage of attempts that were retries.
+A call is one request by an application. Each time the request is sent counts as a "try". A try fails if it times out,
+if the connection is refused or broken, or if the response has status 5xx or 429.
+
+The FAILED column shows the percentage of calls that still failed after all retries. In the table of versions, it shows
+the percentage of tries that failed. The RETRIES column shows the percentage of tries that were retries.
 
 The statistics come from applications that make their calls through the Go SDK or 'muster proxy'. These applications
 report every 5 seconds, or less often in a large registry.`,
@@ -55,7 +57,8 @@ report every 5 seconds, or less often in a large registry.`,
 			})
 		},
 	}
-	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every 2 seconds; with -o json, print one line each time")
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false,
+		"refresh every 2 seconds; with -o json, print each update as one line")
 	cmd.Flags().DurationVar(&window, "window", callreport.RecentWindow, "time window for the statistics, at most 5m")
 	return cmd
 }
@@ -110,7 +113,7 @@ func showCalls(p *cli.Program, list api.CallList, service string) string {
 	var summary, versions string
 	if service != "" && len(list.Services) > 0 {
 		s := list.Services[0]
-		summary = fmt.Sprintf("%s in the last %s: %s calls/s, %s failed. %s of attempts were retries.\n",
+		summary = fmt.Sprintf("%s in the last %s: %s calls/s, %s failed. %s of tries were retries.\n",
 			service, registry.Duration(window), cli.FormatNumber(s.Rate), api.Percent(s.Failed), api.Percent(s.Retries))
 		versions = showVersions(s)
 	}

@@ -25,11 +25,11 @@ incident if it lasts at least 30 seconds. Timestamps are in local time and show 
 With -o json or -o yaml, the command lists the individual state transitions that make up these events. Scripts should
 use the typed fields of a transition, because the wording of its message may change.
 
-With --follow, the command runs until it is interrupted. It starts by printing the ongoing incidents and failovers. If
---since is set, it starts with the past events instead. After that, it prints one line or JSON object whenever:
+With --follow, the command runs until it is interrupted. It first prints the ongoing incidents and failovers or, if
+--since is set, the events since that time. It then prints one line or JSON object whenever:
   - an incident or a failover begins or ends
   - a release is rolled back
-  - an instance crashes (in a crash loop, only the 1st, 2nd, 10th, 100th crash and so on)
+  - an instance crashes (in a crash loop, only crashes 1, 2, 10, 100 and so on are printed)
 
 --follow also reports when the cluster has been unreachable or without a leader for longer than --timeout. Once the
 cluster recovers, the command reports that too and resumes where it left off.
@@ -60,7 +60,7 @@ a timestamp with a time zone (2026-12-21T02:50:00Z).`,
 	flags.StringVar(&query.Since, "since", "", "show only events at or after this time")
 	flags.StringVar(&query.Until, "until", "", "show only events at or before this time")
 	flags.IntVar(&query.Limit, "limit", 100,
-		"maximum number of events to show; with --since, the limit applies to each kind of event")
+		"maximum number of events to show; with --since, the limit applies separately to each kind of event")
 	cli.AddConsistentFlag(flags, &query.Linearizable)
 	flags.BoolVar(&follow, "follow", false, "keep running and print new incidents, failovers, crashes and rollbacks")
 	return cmd

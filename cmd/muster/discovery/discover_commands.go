@@ -150,8 +150,8 @@ func Discover(p *cli.Program) *cobra.Command {
 		Long: `List the instances of a service that are healthy and not in maintenance. Use --status to select a
 different status. --status=any lists all instances, and shows a reason for each one that is not receiving traffic.
 
-Tags and reasons are truncated to fit the table into 120 columns, but IDs and addresses never are. Use -o json to see
-the full values.`,
+Tags and reasons are truncated to fit the table into 120 columns; use -o json to see the full values. IDs and addresses
+are never truncated.`,
 		Example: `  muster discover payments
   muster discover payments --tag v2 --zone eu-1a
   muster discover payments --status any --filter 'metadata.version == "2.3.1"'`,
@@ -191,7 +191,7 @@ func showInstances(p *cli.Program, response apiclient.Response[api.DiscoverRespo
 		rows = append(rows, row[:len(header)])
 	}
 	if len(rows) == 0 {
-		p.Hintf("%s has no matching instances; use '--status any' to include unhealthy instances and see why",
+		p.Hintf("%s has no matching instances; use '--status any' to include unhealthy instances and the reasons",
 			response.Body.Service)
 	}
 	return cli.NarrowTable(header, rows, "TAGS", "REASON") // The ID stays whole, because other commands need it.

@@ -48,7 +48,7 @@ All fields are optional:
 Only an operator can change or delete the access rules. If the file omits the access field, the existing rules are
 kept. --delete does not remove rules that are being enforced; run 'muster enforce SERVICE off' first.
 
-To disable automatic rollouts, set auto_rollout to 0. They stay enabled if you omit the field or use --delete.`,
+To disable automatic rollouts, set auto_rollout to 0. Omitting the field or using --delete does not disable them.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),
@@ -72,7 +72,8 @@ To disable automatic rollouts, set auto_rollout to 0. They stay enabled if you o
 			}
 		},
 	}
-	cmd.Flags().StringVarP(&file, "file", "f", "", "replace the entire policy with this file (- for standard input)")
+	cmd.Flags().StringVarP(&file, "file", "f", "",
+		"path to a YAML or JSON file that replaces the entire policy (- for standard input)")
 	cmd.Flags().BoolVar(&remove, "delete", false, "delete the policy")
 	return cmd
 }

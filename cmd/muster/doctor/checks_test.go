@@ -220,7 +220,7 @@ func TestOnlyAnOldUnfinishedSplitIsAWarning(t *testing.T) {
 		{Service: "plain"},
 	}
 	if f := s.checkSplits(); len(f) != 1 || f[0].Status != Warning ||
-		f[0].Message != "forgotten: the split 2=5% has not changed for 25 hours" {
+		f[0].Message != "forgotten: the traffic split (2=5%) has not changed for 25 hours" {
 		t.Errorf("got %+v", f)
 	}
 }
@@ -243,7 +243,7 @@ func TestRolloutProblems(t *testing.T) {
 		"baseline without version": {healthy: []string{"", "bad"}},
 		"no instance":              {},
 		"old version":              {healthy: []string{"2", "1", "bad"}, want: "serving traffic: 1, 2"},
-		"only a rejected version":  {healthy: []string{"bad"}, want: "no other version is healthy: bad"},
+		"only a rejected version":  {healthy: []string{"bad"}, want: "going to a rejected version: bad"},
 		"old version in a rollout": {healthy: []string{"1", "2", "canary"}, running: advancing},
 		"short pause":              {healthy: []string{"bad", "canary"}, running: paused(time.Minute)},
 		"long pause":               {running: paused(time.Hour), want: "rolled back after 1h"},
@@ -302,7 +302,7 @@ func TestHeldInstancesOfARejectedVersion(t *testing.T) {
 
 func TestExpiringCAIsReportedOnce90DaysBefore(t *testing.T) {
 	for days, want := range map[int][]string{
-		91: {"ok: the earliest expiry"},
+		91: {"ok: no certificate expires before"},
 		89: {"warning: the CA on n1, n2, n3 expires", "warning: the services CA on n1, n2, n3 expires"},
 		9:  {"warning: the CA on n1, n2, n3 expires", "warning: the services CA on n1, n2, n3 expires"},
 		-1: {"failed: the CA on n1, n2, n3 expired", "failed: the services CA on n1, n2, n3 expired"},
@@ -328,7 +328,7 @@ func TestServicesCAs(t *testing.T) {
 		return &auth.ServicesStatus{Issuer: issuer, Trusted: trusted, ExpiresAt: time.Now().AddDate(0, 0, days)}
 	}
 	for want, third := range map[string]*auth.ServicesStatus{
-		"the earliest expiry":           ca(99, "a", "a", "b"),
+		"no certificate expires before": ca(99, "a", "a", "b"),
 		"the services CA on n3 expires": ca(9, "a", "a", "b"),
 		"rotation":                      ca(99, "b", "a", "b"),
 		"mTLS may fail":                 ca(99, "b", "b"),

@@ -95,7 +95,8 @@ func (s *survey) checkQuorum() (f findings) {
 			"Start or repair the other voters. If their data is lost, see 'muster recover --help'.")
 	case s.cluster.Leader == "":
 		f.add(Failed, "", "no leader, so writes are failing: "+count,
-			"Fix any peer port or disk problems. If the network or the disks are slow, increase --raft-multiplier.")
+			"Fix any problems with the peer ports or the disks. "+
+				"If the network or the disks are slow, increase --raft-multiplier.")
 	case !s.cluster.Writes.Available:
 		f.add(Failed, "", "writes are failing: "+s.cluster.Writes.Reason,
 			"Fix the other failures in this report. Run 'muster cluster events' to see what happened.")
@@ -109,7 +110,7 @@ func (s *survey) checkQuorum() (f findings) {
 		f.add(Warning, "", count+": writes will fail if one more voter is lost",
 			"Do not stop any nodes until all voters are available.")
 	default:
-		return f.orOK("%s is the leader; %s, failure tolerance %d",
+		return f.orOK("%s is the leader; %s; node failures that can be tolerated: %d",
 			s.cluster.Leader, count, s.cluster.FailureTolerance)
 	}
 	return f
@@ -132,7 +133,7 @@ func (s *survey) checkReplication() (f findings) {
 		cutOff := n.Health == api.NodeUnreachable && n.err == nil
 		if n.Health == api.NodeCatchingUp || cutOff {
 			applied := cmp.Or(n.AppliedIndex, n.self.AppliedIndex)
-			message := fmt.Sprintf("%s is lagging or partitioned: applied index %d of %d",
+			message := fmt.Sprintf("%s is lagging or partitioned: its applied index is %d, and the commit index is %d",
 				n.ID, applied, s.cluster.CommitIndex)
 			f.add(Failed, n.ID, message,
 				"If the node just started, wait for it to catch up. "+

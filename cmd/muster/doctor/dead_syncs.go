@@ -65,11 +65,11 @@ func (s *survey) checkSyncs() (f findings) {
 		return skip("could not list expired instances")
 	}
 	for _, dead := range s.deadSyncs {
-		message := fmt.Sprintf("sync %s stopped renewing its leases; services with expired instances: %s",
+		message := fmt.Sprintf("sync process %s stopped renewing its leases; services with expired instances: %s",
 			escape.Line(dead.owner), listOf(dead.services))
 		const advice = "Restart this 'muster sync' process. If it is still running, check its log to see why it " +
 			"cannot update the registry. If you stopped it on purpose, " +
-			"its instances will be deregistered within 10 minutes."
+			"the instances that it registered will be deregistered within 10 minutes."
 		f.add(Warning, "", message, advice)
 	}
 	if len(f) > maxNamedSyncs {

@@ -56,7 +56,8 @@ func (s *survey) checkDiskSpace() (f findings) {
 	for _, n := range s.diagnosed() {
 		d := n.diagnosis
 		least = min(least, d.DiskFree)
-		space := fmt.Sprintf("%s free, %s reserved", humanize.IBytes(d.DiskFree), humanize.IBytes(d.DiskReserve))
+		space := fmt.Sprintf("%s free; writes are rejected when less than %s is free",
+			humanize.IBytes(d.DiskFree), humanize.IBytes(d.DiskReserve))
 		const advice = "Free up space or enlarge the disk. Do not delete the node's own files."
 		switch {
 		case d.DiskFull:

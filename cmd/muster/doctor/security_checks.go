@@ -23,7 +23,7 @@ const (
 )
 
 const tlsAdvice = "Check that --tls-dir on each node contains a valid certificate from 'muster tls issue'. " +
-	"Each node's ca.crt must include the CAs of all nodes."
+	"Each node's ca.crt must include every CA that issued a node certificate."
 
 // checkCertificates reports the certificates that expire soon. It looks at the nodes' certificates,
 // their CAs, and the operator's certificate that this command uses.
@@ -66,7 +66,7 @@ func (s *survey) checkCertificates() (f findings) {
 		}
 	}
 	if len(cas) == 0 {
-		return f.orOK("not in use: the cluster is insecure (no TLS or tokens)")
+		return f.orOK("certificates are not in use: the cluster is insecure (no TLS or tokens)")
 	}
 
 	checkCAs := func(nodesByExpiry map[time.Time][]string, what, advice string) {
@@ -86,7 +86,7 @@ func (s *survey) checkCertificates() (f findings) {
 			"Renew it with 'muster tls issue --operator'.")
 	}
 	first := slices.MinFunc(expiries, time.Time.Compare)
-	return f.orOK("the earliest expiry is on %s", first.Local().Format(time.DateOnly))
+	return f.orOK("no certificate expires before %s", first.Local().Format(time.DateOnly))
 }
 
 // compareServicesCAs reports if the nodes have different CAs for services.
@@ -121,8 +121,9 @@ func (s *survey) compareServicesCAs() (f findings) {
 	case differ:
 		f.add(Warning, "", text, advice+" If a CA rotation is in progress, do this before continuing the rotation.")
 	case !anyCA && slices.ContainsFunc(s.tokens, func(t api.Token) bool { return len(t.Permissions.Identity) > 0 }):
-		f.add(Warning, "", "some tokens may request mTLS certificates, but no node has a services CA to issue them",
-			advice+" Run 'muster tls init' to create these files.")
+		f.add(Warning, "",
+			"some tokens grant permission to request mTLS certificates, but no node has a services CA to issue them",
+			"Run 'muster tls init' to create the CA. "+advice)
 	}
 	return f
 }
@@ -149,7 +150,7 @@ func (s *survey) checkGossipKeys() (f findings) {
 // checkTokens reports the tokens that expire soon, unless a token with the same name lasts longer.
 func (s *survey) checkTokens() (f findings) {
 	if !s.isSecure() {
-		return f.orOK("not in use: the cluster is insecure")
+		return f.orOK("tokens are not in use: the cluster is insecure")
 	}
 	if s.tokensErr != nil || !s.cluster.Writes.Available {
 		return skip("could not list tokens")

@@ -46,7 +46,7 @@ func (s *survey) checkInstances() (f findings) {
 		}
 	}
 	if len(down) > 0 {
-		f.add(Warning, "", "no healthy instances of "+listOf(down),
+		f.add(Warning, "", "services with no healthy instances: "+listOf(down),
 			fmt.Sprintf("Run 'muster why %s' to find the cause. If expired leases are the only problem, "+
 				"proxies and SDK clients continue to send traffic to the last known instances.",
 				down[0]))
@@ -111,7 +111,8 @@ func (s *survey) checkSplits() (f findings) {
 		age := time.Since(p.SplitSince.Time())
 		hasShares := p.Split.UnlistedShare() < allCalls
 		if hasShares && age > staleSplitAge {
-			message := fmt.Sprintf("%s: the split %s has not changed for %.0f hours", p.Service, p.Split, age.Hours())
+			message := fmt.Sprintf("%s: the traffic split (%s) has not changed for %.0f hours",
+				p.Service, p.Split, age.Hours())
 			f.add(Warning, "", message,
 				fmt.Sprintf("Finish the release, then remove the split with 'muster split %s --clear'.", p.Service))
 		}
@@ -149,12 +150,12 @@ func rolloutProblem(p *registry.Policy, all []*registry.Instance, running api.Ro
 	age := time.Since(running.StartedAt.Time())
 	switch {
 	case len(rejected) > 0 && !slices.ContainsFunc(healthy, isUsable):
-		const problem = "all traffic is going to a rejected version because no other version is healthy: "
+		const problem = "no other version is healthy, so all traffic is going to a rejected version: "
 		return problem + strings.Join(rejected, ", "),
 			fmt.Sprintf("Deploy an accepted version or a fix. If the rollback was a mistake, "+
 				"run 'muster rollout promote %s VERSION'.", p.Service)
 	case running.Progress != nil && running.Warning != "" && age > p.RolloutDuration():
-		return fmt.Sprintf("the rollout of %s has been neither promoted nor rolled back after %s: %s",
+		return fmt.Sprintf("the rollout of version %s has been neither promoted nor rolled back after %s: %s",
 				running.Version, registry.Duration(age.Round(time.Second)), running.Warning),
 			fmt.Sprintf("Run 'muster why %s' to see what happened to the instances.", p.Service)
 	case len(accepted) > 1 && p.Rollouts.Running() == nil:

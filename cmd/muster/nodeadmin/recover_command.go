@@ -23,9 +23,9 @@ func Recover(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover --data-dir DIR",
 		Short: "Rebuild a cluster from one node after a permanent loss of quorum",
-		Long: `Form a new cluster from the data of one stopped node, which becomes its only voter. Use this only if a
-majority of the voters is permanently lost, because acknowledged writes that never reached this node will be lost. If
-enough voters can be restarted, restart them instead and the cluster will recover.
+		Long: `Form a new cluster from the data of one stopped node, which becomes its only voter. Acknowledged writes
+that never reached this node will be lost, so use this command only if a majority of the voters is permanently gone.
+If enough voters can be restarted, restart them instead and the cluster will recover.
 
 Without --yes, the command only shows what it would do.`,
 		Example: `  muster recover --data-dir /var/lib/muster

@@ -175,17 +175,18 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.StringSliceVar((*[]string)(&c.Public), "public", nil,
 		"allow reading this `service` without a token; a trailing * matches a prefix; can be repeated")
 	flags.DurationVar(&c.ServiceCertTTL, "service-cert-ttl", auth.DefaultServiceValidity,
-		"lifetime of service certificates; if they expire during a registry outage, mTLS calls fail")
+		"lifetime of service certificates, which limits how long mTLS calls keep working during a registry outage")
 	flags.Var((*cli.Networks)(&c.TrustedProxies), "trusted-proxy",
 		"address or network of a load balancer whose X-Forwarded-For header is trusted; can be repeated")
 	flags.Var((*cli.DomainNames)(&c.AllowedHosts), "allowed-host", cli.AllowedHostHelp)
 	flags.StringSliceVar(&c.Join, "join", nil,
-		"gossip addresses of the nodes to join; a new node never joins a cluster through any other address")
+		"gossip addresses of the nodes to join; a new node joins a cluster only through these addresses")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster once this many voters have discovered each other (default 1 if --join is not set)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")
 	flags.DurationVar(&c.DeadAfter, "dead-after", time.Hour,
-		"how long a voter may be unreachable before it is demoted; a demoted node is promoted again when it returns")
+		"how long a voter may be unreachable before it is demoted to non-voter; "+
+			"it is promoted again when it returns")
 	flags.BoolVar(&c.AllowStaleStart, "allow-stale-start", false,
 		"serve local reads before the node has caught up with the leader")
 	flags.Var((*cli.ByteSize)(&c.DiskReserve), "disk-reserve",
@@ -196,7 +197,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 		"allow health checks to connect to this network, overriding the default blocklist; "+
 			"required for checks that use expect_body; can be repeated")
 	flags.Var((*cli.Networks)(&c.CheckDeny), "check-deny",
-		"network that health checks must not reach; overrides --check-allow; can be repeated")
+		"prevent health checks from connecting to this network; overrides --check-allow; can be repeated")
 	flags.StringVar(&c.Zone, "zone", "", "zone of the node")
 	flags.StringVar(&c.Datacenter, "datacenter", "dc1", "data center of the node")
 	flags.Var(cli.KeyValues(c.Meta), "node-meta", "node metadata as key=value; can be repeated")

@@ -18,7 +18,7 @@ import (
 
 // TLS returns the command 'muster tls'.
 func TLS(p *cli.Program) *cobra.Command {
-	cmd := cli.CommandGroup("tls", "Create certificates and keys for a secure cluster", tlsInit(p), tlsIssue(p))
+	cmd := cli.CommandGroup("tls", "Create TLS certificates and keys for a cluster", tlsInit(p), tlsIssue(p))
 	for _, sub := range cmd.Commands() {
 		cli.LimitCommonFlags(sub)
 	}
@@ -35,13 +35,13 @@ type tlsFlags struct {
 func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.StringVar(&f.dir, "dir", "pki", "directory containing the CA")
+	flags.StringVar(&f.dir, "dir", "pki", "path to the directory that holds the CA and the issued certificates")
 	flags.StringArrayVar(&f.nodes, "node", nil,
 		"node to issue a certificate for, as `NAME=HOST,...`; "+
 			"each HOST is a hostname or IP address that clients connect to; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "cluster name to put in the certificates (default "+defaultCluster+")")
 	flags.Var((*cli.Lifetime)(&f.expires), "expires",
-		"certificate lifetime (default 90d for operators; node certificates last as long as the CA)")
+		"certificate lifetime (default 90d for operators, and until the CA expires for nodes)")
 }
 
 // subjects validates the flags, and returns who gets a certificate.
@@ -67,7 +67,8 @@ func (f *tlsFlags) subjects() (subjects []auth.Subject, _ error) {
 			return nil, cli.Usagef("--%s: %w", s.Role, err)
 		}
 		if slices.ContainsFunc(subjects[:n], func(other auth.Subject) bool { return other.Name == s.Name }) {
-			return nil, cli.Usagef("duplicate name %q: each node and operator must have its own directory", s.Name)
+			return nil, cli.Usagef("duplicate name %q: node and operator names must be unique "+
+				"because they are used as directory names", s.Name)
 		}
 	}
 	return subjects, nil
@@ -91,8 +92,8 @@ for programs that run unattended.
 If you specify an IP address for every node, the command also writes two configuration files to each node's directory:
 muster.yaml configures the node, and client.env configures Muster's other systemd units on that machine.
 
-If you installed the deb or rpm package, copy the directory's contents to /etc/muster and start muster.service on each
-machine. Then run 'muster cluster init' once.`,
+If you installed the deb or rpm package, copy the contents of each node's directory to /etc/muster on its machine and
+start muster.service there. Then run 'muster cluster init' once.`,
 		Example: `  muster tls init --dir pki --node n1=10.0.0.1 --node n2=10.0.0.2 --node n3=10.0.0.3,muster.internal`,
 		Args:    cli.ExactArgs(),
 		RunE: func(*cobra.Command, []string) error {
@@ -124,13 +125,13 @@ machine. Then run 'muster cluster init' once.`,
 // describeDirectories says what 'muster tls init' has written, and what to do with it.
 func describeDirectories(p *cli.Program, dir string, subjects []auth.Subject) error {
 	rows := [][]string{
-		{filepath.Join(dir, auth.CAFile), "--ca-file for all clients", ""},
+		{filepath.Join(dir, auth.CAFile), "pass as --ca-file to all clients", ""},
 		{filepath.Join(dir, auth.CAKeyFile), "CA key, needed only by 'muster tls issue'; keep it off the nodes", ""},
 	}
 	for _, s := range subjects {
-		use := "--tls-dir for the CLI; grants all permissions"
+		use := "pass as --tls-dir to the CLI; grants all permissions"
 		if s.Role == auth.RoleNode {
-			use = "--tls-dir for node " + s.Name
+			use = "pass as --tls-dir to node " + s.Name
 		}
 		pair, err := auth.OpenKeyPair(filepath.Join(dir, s.Name))
 		if err != nil {

@@ -38,7 +38,7 @@ func Demo(p *cli.Program) *cobra.Command {
 		Long: `Run three server processes and a sample shop made up of eight services, all on the loopback interface.
 The services call each other through the SDK, and a status line shows live call statistics. All data is deleted on exit.
 
-You can open the shop in a browser. It listens on the first node's HTTP port plus 8 (7308 by default).
+You can open the shop in a browser. Its port is the first node's HTTP port plus 8 (7308 by default).
 
 Keys (also accepted from a pipe):
   k  kill the leader with SIGKILL; it restarts after 10 s
@@ -46,7 +46,7 @@ Keys (also accepted from a pipe):
   f  make an instance of payments fail with status 500 while still passing its health check
   r  repair the paused and failing instances, and restart a killed node immediately
   g  roll out a good version of payments
-  b  roll out a bad version that fails 20% of its calls, and watch the rollback
+  b  roll out a bad version with a 20% error rate, and watch the rollback
   t  print a recent trace, preferably one with a retry
   q  quit
 

@@ -73,7 +73,8 @@ func (d devTLSDir) createToken(ctx context.Context, node string) error {
 // firstSteps returns commands to try on the secure cluster.
 func (d devTLSDir) firstSteps(first, last string) string {
 	return fmt.Sprintf(`
-The cluster is secure. The token below has write access to all services and can be used to sign in to the dashboard:
+The cluster has TLS enabled. The token below has write access to all services. You can also use it to sign in to the
+dashboard. To get started, run:
 
   export MUSTER_ADDR=%[1]s MUSTER_CA_FILE=%[3]s MUSTER_TOKEN_FILE=%[4]s
   muster register hello --address 127.0.0.1 --port 8081

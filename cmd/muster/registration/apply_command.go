@@ -43,14 +43,14 @@ The owner is a name that you choose for a group of instances. The command change
 owners named in the files. If an instance is already registered by someone else, the command writes nothing, explains
 how to take the instance over, and exits with status 6, even in a dry run.
 
-With --prune, the command also deregisters an owner's instances that are missing from the files, so be sure to pass
-all of that owner's files. If you pass a directory, its subdirectories are not read.
+With --prune, the command also deregisters instances that belong to those owners but are not listed in the files, so
+be sure to pass every file for each owner. If you pass a directory, its subdirectories are not read.
 
 See 'muster policy --help' for the fields of a policy. If a policy omits the split or access field, that field keeps
 its current value. The command never deletes a policy.
 
-A file can turn on enforcement of access rules, subject to the same checks as 'muster enforce'. To turn enforcement
-off, you must use 'muster enforce'.`,
+A file can turn on enforcement of access rules, but cannot turn it off; use 'muster enforce' for that. Before turning
+enforcement on, the command runs the same checks as 'muster enforce'.`,
 		Example: `  muster apply -f databases.yaml
   muster apply -f services/ --prune --dry-run`,
 		Args: cli.ExactArgs(),
@@ -86,7 +86,7 @@ off, you must use 'muster enforce'.`,
 	flags.StringArrayVarP(&arguments, "file", "f", nil,
 		"`file` or directory to apply (.yaml, .yml or .json files); use - for standard input; can be repeated")
 	flags.BoolVar(&options.Prune, "prune", false,
-		"deregister instances that belong to a file's 'owner' but are missing from the files")
+		"deregister instances that are no longer listed in the files; affects only the owners named in the files")
 	flags.BoolVar(&options.DryRun, "dry-run", false, "print the changes without applying them")
 	flags.BoolVar(&remove, "remove", false,
 		"deregister all instances that belong to the owners named in the files")

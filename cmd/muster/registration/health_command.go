@@ -19,12 +19,11 @@ func Health(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "health SERVICE ID healthy|unhealthy|unknown",
 		Short: "Report the health of an instance or one of its checks",
-		Long: `Report the health of an instance. The reported status remains in effect until the next report. It is
-combined with the status of the instance's lease and health checks, and the worst of these becomes the overall
-status.
+		Long: `Report the health of an instance. The reported status remains in effect until the next report. The
+instance's overall status is the worst of the reported status, the lease status and the health check results.
 
 With --check, the command overrides the status of the named health check instead. The override lasts until the
-check's own result changes.`,
+check itself produces a different result.`,
 		Example: `  muster health payments payments-1 unhealthy --output "out of memory"
   muster health payments payments-1 healthy --check http`,
 		Args:              cli.ExactArgs("SERVICE", "ID", strings.Join(cli.ReportableStatuses, "|")),

@@ -29,7 +29,7 @@ type registrationFlags struct {
 
 func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.StringVar(&r.instance.Address, "address", "",
-		"IP address or host name that clients connect to (default the local address used to reach the nodes)")
+		"IP address or host name that clients connect to (defaults to the local address used to reach the cluster)")
 	flags.IntVar(&r.instance.Port, "port", 0, "port that clients connect to (required)")
 	flags.StringVar(&r.instance.ID, "id", "", "instance ID, unique within the service (default ADDRESS:PORT)")
 	flags.StringArrayVar(&r.instance.Tags, "tag", nil,
@@ -44,9 +44,9 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.DurationVar(&r.deregisterAfter, "deregister-after", 0,
 		"deregister the instance this long after its lease expires (default never, or 72h with --keep)")
 	flags.StringVar(&r.checkHTTP, "check-http", "",
-		"add an HTTP health check for this path, such as /health")
+		"URL path for an HTTP health check, such as /health")
 	flags.StringVar(&r.checkHTTPS, "check-https", "",
-		"add an HTTPS health check for this path, such as /health")
+		"URL path for an HTTPS health check, such as /health")
 	flags.BoolVar(&r.skipVerify, "check-tls-skip-verify", false, "skip certificate verification in the HTTPS check")
 	flags.BoolVar(&r.checkTCP, "check-tcp", false, "add a TCP health check")
 	flags.BoolVar(&r.checkGRPC, "check-grpc", false, "add a gRPC health check")

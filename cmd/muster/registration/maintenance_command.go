@@ -28,8 +28,8 @@ An instance stays in maintenance when its application restarts, provided that it
 can turn maintenance off even while the instance is not registered.
 
 With --host, maintenance applies to every instance at that address, including any that register later, and lasts
-until you turn it off. The command then waits for clients to acknowledge the change, as 'muster deregister --drain'
-does. To use --host, your token must have write permission on the reserved name _hosts.`,
+until you turn it off. After updating a host, the command waits for clients to acknowledge the change; --drain limits
+this wait. To use --host, your token must have write permission on the reserved name _hosts.`,
 		Example: `  muster maintenance payments payments-1 on --reason "deploy of 2.4"
   muster maintenance payments payments-1 off
   muster maintenance --host 10.0.0.7 on --reason "new kernel"`,

@@ -79,8 +79,8 @@ With --ttl, the instance becomes unhealthy unless it sends heartbeats. With --ke
 foreground and sends the heartbeats for the instance. It also re-registers the instance if the registration is lost,
 and deregisters the instance on exit.
 
-If a newer process registers the same ID while --keep is running, that process takes over the instance and this
-command exits with status 6.`,
+If another process registers the same ID while this command is running with --keep, the newer process takes over the
+instance and this command exits with status 6.`,
 		Example: `  muster register payments --port 8080
   muster register payments --address 10.0.0.7 --port 8080 --id payments-1 \
       --tag v2 --meta version=2.3.1 --check-http /health
@@ -123,11 +123,11 @@ func Deregister(p *cli.Program) *cobra.Command {
 		Short: "Deregister an instance",
 		Long: `Deregister an instance.
 
-With --drain, the command then waits for the service's clients to acknowledge the removal, so that you can stop the
-instance without failing any calls. It waits only for clients that support acknowledgments.
+With --drain, the command also waits for the service's clients to acknowledge the removal, so that no calls fail when
+you stop the instance. It waits only for clients that support acknowledgements.
 
 The output lists any clients that did not acknowledge in time. If a registry node is unreachable or has just
-started, its clients cannot be listed, so the output shows node:NAME in their place.`,
+started, its clients are unknown, so the output lists the node itself, as node:NAME.`,
 		Example: `  muster deregister payments payments-1
   muster deregister payments payments-1 --drain 5s && kill $PID`,
 		Args:              cli.ExactArgs("SERVICE", "ID"),

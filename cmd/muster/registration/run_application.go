@@ -241,8 +241,9 @@ func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, pro
 		fmt.Fprintf(p.Stderr, "muster: warning: the instance is not receiving traffic because it is %s\n", i.Problem())
 	}
 	if exposed := i.Metadata[api.ExposedKey]; exposed != "" {
-		fmt.Fprintf(p.Stderr, "muster: warning: the application is also listening on %s, which bypasses mTLS "+
-			"and will prevent it from starting once access rules are enforced; %s\n", exposed, r.loopbackAdvice())
+		fmt.Fprintf(p.Stderr, "muster: warning: the application is also listening on %s, "+
+			"so callers can bypass mTLS; once access rules are enforced, the application will fail to start; %s\n",
+			exposed, r.loopbackAdvice())
 	}
 }
 

@@ -60,9 +60,9 @@ The instance is registered once its port accepts TCP connections, and is marked 
 them. If the application has no TCP port, use --watch-port=false. If another process is already serving as the same
 instance, this command takes over the registration only after COMMAND starts listening.
 
-Startup is complete when the instance is healthy or, if the registry is down, when the application's port is open. If
-automatic rollouts are enabled, startup also waits for the version to be accepted, so a bad version halts the
-deployment. See 'muster rollout enable --help'.
+Startup is complete when the instance is healthy. If the registry is down, it is enough for the application's port to
+be open. If automatic rollouts are enabled, startup also waits for the version to be accepted, so a bad version halts
+the deployment. See 'muster rollout enable --help'.
 
 Under systemd with Type=notify, 'systemctl restart' waits for startup to complete. For other supervisors, set
 --ready-addr and point an HTTP readiness probe at that address. The endpoint returns 503 during startup, and then 200
@@ -75,16 +75,16 @@ clients, cannot acknowledge changes; use --shutdown-delay to give them extra tim
 outlives this command.
 
 The command exits with the same status or signal as the application. The status is 127 if COMMAND is not found and
-126 if it cannot be executed. If a registered application exits without receiving SIGTERM or SIGINT, 'muster why'
-shows how it exited.
+126 if it cannot be executed. If a registered application exits unexpectedly (without receiving SIGTERM or SIGINT),
+run 'muster why' to see how it exited.
 
 When it runs as PID 1 in a container, the command also reaps orphaned processes. PID 1 cannot terminate itself with a
 signal, so if a signal kills the application, the command exits with 128 plus the signal number.
 
 With --proxy, the application can call other services by name, as in http://payments/charge. The command runs a proxy
-until the application exits; see 'muster proxy --help'. In the application's environment, it sets http_proxy and
-HTTP_PROXY, and adds localhost to no_proxy and NO_PROXY. For Java, it extends JAVA_TOOL_OPTIONS. For Node.js, it sets
-NODE_USE_ENV_PROXY unless https_proxy is set.
+until the application exits; see 'muster proxy --help'. In the application's environment, the command sets http_proxy
+and HTTP_PROXY, and adds localhost to no_proxy and NO_PROXY. For Java, it extends JAVA_TOOL_OPTIONS. For Node.js, it
+sets NODE_USE_ENV_PROXY unless https_proxy is set.
 
 With --identity, the command obtains a certificate for the service, and the proxy uses mTLS for outbound calls. If
 the cluster refuses to issue the certificate, the application is not started. On Linux, only root and the user
@@ -94,13 +94,13 @@ With --identity-dir, the certificate files are written to that directory before 
 application uses them to terminate mTLS itself, add --mtls.
 
 With --forward, this command listens on --port in place of the application. It accepts only mTLS, applies the access
-rules enabled by 'muster enforce', and forwards each connection to the application. Once the application's port is
-open, the command stops probing the port. Probing resumes if the application refuses a connection.
+rules enabled by 'muster enforce', and forwards each connection to the application. The command probes the
+application's port only until it opens, and resumes probing if the application refuses a connection.
 
-On Linux, --forward adds two safeguards. First, forwarded connections come from the machine's network address,
-because many applications trust connections from 127.0.0.1. Second, startup fails if the application also listens on
-a non-loopback address, because callers could use that address to bypass mTLS. While --allow-plain admits plaintext
-callers, the command prints a warning instead of failing.
+On Linux, --forward adds two safeguards. First, forwarded connections use the machine's network address as their
+source, because many applications trust connections from 127.0.0.1. Second, startup fails if the application also
+listens on a non-loopback address, because callers could use that address to bypass mTLS. With --allow-plain, this is
+only a warning until access rules are enforced.
 
 Use port 0 to run several versions on one machine with the same flags. If the port in --port or --forward is 0, the
 command picks a free port between 20000 and 29999, and the application must listen on the port given in $PORT. On
@@ -230,7 +230,8 @@ func (r *runFlags) completeForward() (err error) {
 	case r.forward == "":
 		return nil
 	case !r.withIdentity:
-		return cli.Usagef("--forward requires a certificate; remove --identity=false")
+		return cli.Usagef("--forward cannot be used with --identity=false, " +
+			"because terminating mTLS requires a certificate")
 	case r.instance.Identity: // --mtls
 		return cli.Usagef("--forward and --mtls are mutually exclusive; " +
 			"use --mtls only if the application terminates mTLS itself")

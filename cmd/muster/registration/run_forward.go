@@ -58,8 +58,8 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 	isIP := net.ParseIP(instanceAddress) != nil
 	needed := loopbackFor(instanceAddress)
 	if isIP && needed.Is4() != application.Addr().Is4() {
-		return cli.Usagef("--forward %s and instance address %s must use the same IP version, "+
-			"or the application could mistake remote callers for local ones; use --forward %s",
+		return cli.Usagef("--forward %s and instance address %s must use the same IP version; "+
+			"otherwise, the application could mistake remote callers for local ones; use --forward %s",
 			application, instanceAddress, netip.AddrPortFrom(needed, application.Port()))
 	}
 	return nil
@@ -73,7 +73,7 @@ func (r *runFlags) describeAdmission() string {
 	if r.allowPlain {
 		text = fmt.Sprintf("port %d accepts both mTLS and plaintext (--allow-plain); "+
 			"anyone may connect unless access rules are enforced for %s; "+
-			"callers must still use mTLS if the application uses its own TLS or sends data first",
+			"mTLS is still required if the application serves TLS itself or uses a server-first protocol",
 			r.instance.Port, r.service)
 	}
 	if proxy.ForwardsFromLoopback {

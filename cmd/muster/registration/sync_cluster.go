@@ -24,19 +24,19 @@ func syncCluster(p *cli.Program) *cobra.Command {
 		Use:   "cluster NAME",
 		Short: "Make services at another site available for calls and failover",
 		Long: `Make services at another site available to local callers. Whenever a service has no healthy local
-instance, the sync copies the service's remote instances into the local Muster cluster. Callers then connect to those
-instances directly.
+instance, this command copies the service's remote instances into the local Muster cluster. Callers then connect to
+those instances directly.
 
 A service that runs at both sites fails over automatically, and fails back when a local instance recovers. A service
 that runs only at the remote site is always served from there. Use --dry-run to see which services can fail over.
 
 NAME is a name that you choose for the remote site. The copied instances are marked with the owner cluster:NAME.
 
-Run one sync at each site that depends on the other. The local token requires write permission on the services, and
-the remote token requires read permission.
+Run one sync process at each site that needs the other site's services. The local token requires write permission on
+the services, and the remote token requires read permission.
 
-If the remote cluster cannot be read, the sync keeps using the last list of instances it received. Stopping the sync
-does not deregister the copied instances, but their leases expire after 15 minutes.`,
+If the remote cluster cannot be read, the sync process keeps using the last list of instances it received. Stopping the
+process does not deregister the copied instances, but their leases expire after 15 minutes.`,
 		Example: `  muster sync cluster west --service payments --service 'search*' \
       --from west1:7300,west2:7300,west3:7300 --from-token-file west.token --from-ca-file west-ca.crt
   muster sync cluster west --remove`,
@@ -112,7 +112,7 @@ func (f *clusterFlags) newSource(site string, local *apiclient.Client, log *slog
 	options := apiclient.Options{Addresses: f.from, Credentials: f.credentials, ShuffleNodes: true, Logger: log}
 	if source.Remote, err = apiclient.NewWith(options); err != nil {
 		return nil, cli.Usagef("remote cluster: %w; "+
-			"a secure cluster requires both --from-token-file and --from-ca-file", err)
+			"a cluster with TLS enabled requires both --from-token-file and --from-ca-file", err)
 	}
 	return source, nil
 }
@@ -157,7 +157,7 @@ func describeStatus(s cluster.Status, site string) string {
 	case cluster.Down:
 		return fmt.Sprintf("%s has no healthy instances locally or in %s; check the service name", s.Service, site)
 	default:
-		return fmt.Sprintf("%s has an unknown status because its instances could not be read from %s",
+		return fmt.Sprintf("failover status of %s is unknown: failed to read its instances from %s",
 			s.Service, site)
 	}
 }

@@ -44,8 +44,8 @@ func (f *syncFlags) addTo(flags *pflag.FlagSet) {
 			"domain `name` to accept in the Host header of metrics requests; can be repeated")
 		f.log.AddTo(settings, "info")
 	})
-	flags.BoolVar(&f.dryRun, "dry-run", false, "print the changes that the sync would make, then exit")
-	flags.BoolVar(&f.remove, "remove", false, "deregister the instances that this sync registered, then exit")
+	flags.BoolVar(&f.dryRun, "dry-run", false, "print the changes without applying them, then exit")
+	flags.BoolVar(&f.remove, "remove", false, "deregister the instances previously synced from this source, then exit")
 }
 
 func (f *syncFlags) runsOnce() bool { return f.dryRun || f.remove }

@@ -17,18 +17,18 @@ import (
 )
 
 const copyHelp = `
-If the server at --from becomes unavailable, the copied instances stay registered. If the sync itself stops, they remain
-available until their leases expire, which takes up to 15 minutes.
+If the server at --from becomes unavailable, the copied instances stay registered. If the sync process itself stops,
+they remain in discovery until their leases expire, which takes up to 15 minutes.
 
-For redundancy, you can run two identical syncs side by side. Syncs that read from different datacenters or clusters
-must use different values for NAME.`
+For redundancy, you can run two identical sync processes side by side. Processes that read from different datacenters
+or clusters must use different values for NAME.`
 
 func syncConsul(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "consul NAME",
 		Short: "Continuously copy services from Consul",
-		Long: `Copy service instances and their health from Consul into Muster. The sync never writes to Consul. The
-Consul token requires service:read and node:read.
+		Long: `Copy service instances and their health from Consul into Muster. The command never writes to Consul.
+The Consul token requires service:read and node:read.
 
 NAME is a name that you choose for the Consul datacenter. The copied instances are marked with the owner consul:NAME.
 
@@ -58,7 +58,7 @@ func syncKubernetes(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubernetes NAME",
 		Short: "Continuously copy the Pods of labeled Kubernetes Services",
-		Long: `Register the Pods behind Kubernetes Services as instances in Muster. The sync covers every Service
+		Long: `Register the Pods behind Kubernetes Services as instances in Muster. The command syncs every Service
 that has a muster.service label, in all namespaces. It reads these labels:
 
   muster.service      name of the service in Muster
@@ -71,7 +71,7 @@ kubernetes:NAME.
 A Pod is registered when it first becomes ready, marked unhealthy while it is not ready, and deregistered when it
 starts terminating.
 
-The Kubernetes token must be able to list and watch endpointslices. When running in a Pod, the sync uses the Pod's
+The Kubernetes token must be able to list and watch endpointslices. When running in a Pod, the command uses the Pod's
 service account. It does not read kubeconfig files.
 ` + copyHelp,
 		Example: `  muster sync kubernetes prod

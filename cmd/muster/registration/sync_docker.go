@@ -36,7 +36,7 @@ func syncDocker(p *cli.Program) *cobra.Command {
 		Use:   "docker",
 		Short: "Keep labeled Docker or Podman containers registered",
 		Long: `Register every container that has a muster.service label, and keep the registrations up to date. The
-sync reads these labels:
+command reads these labels:
 
   muster.service      name of the service
   muster.port         port inside the container; required unless the container exposes exactly one
@@ -48,11 +48,12 @@ sync reads these labels:
 A container is registered when it first becomes healthy. Health is taken from its HEALTHCHECK; a container without
 one is healthy as long as it is running.
 
-Run one sync on each host. To select the container engine, set DOCKER_HOST, for example to
+Run one sync process on each host. To select the container engine, set DOCKER_HOST, for example to
 unix:///run/podman/podman.sock.
 
-Run the sync under a supervisor that restarts it, because it exits with an error if the engine keeps failing for two
-minutes. Restarts are safe: stopping the sync does not deregister the instances, and their leases last 30 seconds.`,
+The sync process exits with an error if requests to the engine keep failing for two minutes, so run it under a
+supervisor that restarts it. Restarts are safe: stopping the process does not deregister the instances, and their
+leases last 30 seconds.`,
 		Example: `  muster sync docker
   docker run -p 8080 -l muster.service=payments -l muster.meta.version=2.4 payments
   muster sync docker --dry-run`,
@@ -84,10 +85,10 @@ minutes. Restarts are safe: stopping the sync does not deregister the instances,
 
 func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.StringVar(&f.address, "address", "",
-		"address that callers use to reach this host (detected from the route to the cluster by default)")
+		"address that callers use to reach this host (defaults to the local address used to reach the cluster)")
 	settings.StringVar(&f.hostName, "host-name", "",
 		"name of this container engine, recorded as the owner of the registered instances; "+
-			"must be unique among the engines on a host (default the engine's host name)")
+			"must be unique among the engines on a host (defaults to the engine's host name)")
 }
 
 // identify sets the name and the address of an engine, unless flags have set them.
@@ -152,7 +153,8 @@ func (f *dockerFlags) followDocker(ctx context.Context, p *cli.Program, engine *
 	if name, _ := os.Hostname(); usesDefaults && name != engine.Name {
 		s.log.Warn("container engine host name differs from the local host name",
 			"engine", engine.Name, "address", engine.Address,
-			"hint", "if the sync runs in a container or on another machine, set --address to the engine host's address")
+			"hint", "if the sync process runs in a container or on another machine, "+
+				"set --address to the address of the engine's host")
 	}
 
 	sdk, err := p.Connection.SDKClient(client.Config{})

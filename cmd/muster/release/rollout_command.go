@@ -20,13 +20,13 @@ func Rollout(p *cli.Program) *cobra.Command {
 	return cli.CommandGroup("rollout", "Manage automatic canary rollouts and rollbacks",
 		rolloutEnable(p), rolloutDisable(p), rolloutStatus(p),
 		rolloutAction(p, api.RolloutAbort, "Reject a version, even if it was already promoted",
-			`Reject a version, so that it receives traffic only if no other version is healthy. The command fails if
-no other accepted version can take over the traffic. It does not stop any instances.`),
+			`Reject a version. A rejected version receives traffic only if no other version is healthy. The command
+fails unless another accepted version can take over the traffic. It does not stop any instances.`),
 		rolloutAction(p, api.RolloutPromote, "Accept a version immediately, even if it was rolled back",
 			`Accept the canary or a rejected version immediately, without comparing it to the baseline. Its
 instances then receive their full share of traffic.`),
 		rolloutAction(p, api.RolloutRetry, "Retry the rollout of a rejected version",
-			"Clear the rejection of a version. A new rollout starts as soon as the version has a healthy instance."))
+			"Retry a rejected version. Its rollout starts again as soon as the version has a healthy instance."))
 }
 
 func rolloutEnable(p *cli.Program) *cobra.Command {

@@ -27,8 +27,8 @@ func Split(p *cli.Program) *cobra.Command {
 		Use:   "split SERVICE [VERSION=PERCENT... | --clear]",
 		Short: "Show or set the traffic split between versions of a service",
 		Long: `Set the share of traffic that each version of a service receives, in steps of 0.01 percent. An instance's
-version is taken from its 'version' metadata key. Versions that are not listed in the split share the remaining
-traffic.
+version is taken from its 'version' metadata key. The remaining traffic is divided among the versions that are not
+listed in the split.
 
 The command changes only the shares that you specify, and leaves the rest of the policy as it is. It waits up to
 5 seconds for callers to acknowledge the change.

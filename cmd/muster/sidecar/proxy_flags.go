@@ -46,12 +46,12 @@ func (f *ProxyFlags) AddTo(flags *pflag.FlagSet, prefix, listen string) {
 	flags.StringVar(&f.metricsAddr, prefix+"metrics-addr", "",
 		"additional listen address that serves only the proxy's /metrics endpoint")
 	flags.Var((*cli.DomainNames)(&f.AllowedHosts), "allowed-host", // without the prefix, because errors name this flag
-		"domain `name` to accept in the Host header of requests for the proxy's metrics; can be repeated")
+		"domain `name` to accept in the Host header of metrics requests; can be repeated")
 	f.strategy = cli.Choice{Value: lb.Strategies()[0], Allowed: lb.Strategies()}
 	flags.Var(&f.strategy, prefix+"strategy",
 		"`name` of the load balancing strategy: "+cli.JoinOr(lb.Strategies()))
 	flags.DurationVar(&f.tryTimeout, prefix+"try-timeout", 0,
-		"maximum time to wait for an instance's response headers; if 0, only the service's policy sets a limit")
+		"maximum time to wait for an instance's response headers; if 0, only the service's policy applies")
 	cli.AllowZero(flags, prefix+"try-timeout")
 	flags.StringVar(&f.CacheFile, prefix+"cache-file", "",
 		"file that caches instances and policies so that the proxy can start while the registry is down "+

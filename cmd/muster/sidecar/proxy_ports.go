@@ -86,7 +86,7 @@ func (m mappingFlag) parse(values []string) ([]port, error) {
 // validateHostTarget accepts what names a service in the host of a URL.
 func validateHostTarget(target string) error {
 	if _, isService := hostname.Service(target); !isService || strings.Contains(target, ":") {
-		return errors.New("service name must not contain dots or colons; for a tag, use TAG.NAME.service.muster")
+		return errors.New("service name must not contain dots or colons; to filter by tag, use TAG.NAME.service.muster")
 	}
 	return nil
 }

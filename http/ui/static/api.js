@@ -61,7 +61,7 @@ export async function write(method, path, body) {
     return '';
   } catch (error) {
     if (error instanceof Problem && !error.noResponse) return `Request failed: ${error.message}.`;
-    return 'The node did not respond, so the change may or may not have been applied. Check on another node.';
+    return 'The node did not respond, so the change may or may not have been applied. To find out, open the dashboard on another node.';
   }
 }
 

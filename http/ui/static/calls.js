@@ -37,7 +37,7 @@ export function callGraph(view, name, next) {
     h('div', {class: 'tools'},
       serviceChooser(view, data.calls),
       name && link('All services', href('calls')),
-      h('span', {class: 'count'}, `Calls in the last ${callsWindow()}, counted after retries.`, missingReports(data), ' ', readLimit())),
+      h('span', {class: 'count'}, `Calls in the last ${callsWindow()}. A retried call counts once.`, missingReports(data), ' ', readLimit())),
     !focused && !layout && h('p', {class: 'lead count'}, 'Drawing the map…'),
     focused && columns(all, focused, next),
     layout && serviceMap(data.calls, layout),
@@ -202,7 +202,7 @@ function ranking(title, calls, empty) {
 
 const noCalls = data => message(`No calls were reported in the last ${callsWindow()}.`,
   readLimit() && h('p', {}, readLimit(), ' A call is shown only if you have read access to both the caller and the called service.'),
-  h('p', {}, 'Call reports are lost when the node that received them stops. Clients report again within a minute.',
+  h('p', {}, 'When a node stops, the call reports it received are lost. Clients send new reports within a minute.',
     missingReports(data)),
   h('p', {}, 'Applications report their calls automatically if they use the proxy or the Go SDK:'),
   command('hc := &http.Client{Transport: mesh.NewTransport(c)}'),

@@ -50,7 +50,7 @@ function survival(c) {
   }
   if (c.failure_tolerance === 1) return 'Yes, it can lose one node.';
   if (c.failure_tolerance > 1) return `Yes, it can lose ${c.failure_tolerance} nodes.`;
-  if (voters.length < 3) return `No. That requires 3 voters, and it has ${voters.length}.`;
+  if (voters.length < 3) return `No. It needs at least 3 voters but has only ${voters.length}.`;
   return has(voters.filter(isHealthyVoter).length);
 }
 
@@ -60,8 +60,8 @@ function questionsWithoutLeader(c, events) {
   return [
     ['When was the leader lost?', c.leader_since &&
       [exactClock(c.leader_since), '.', last && ` The last leader was ${last.node}, in term ${last.term}.`]],
-    ['What still works?', state.watching ? `Discovery, using ${known}. Writes are unavailable.` :
-      `Nothing on ${nodeName()} until it catches up with a leader.`],
+    ['What still works?', state.watching ? `Discovery still serves ${known}. Writes are unavailable.` :
+      `${nodeName()} cannot serve reads or writes until it catches up with a leader.`],
     ['What should I do?', adviceWithoutLeader(c)],
   ];
 }
@@ -91,16 +91,16 @@ function zoneAnswer(c) {
   if (voters.some(node => !node.zone)) return 'Unknown. Start each node with --zone to find out.';
   const zones = Map.groupBy(voters, node => node.zone);
   const critical = [...zones].find(([, nodes]) => nodes.length > c.failure_tolerance);
-  if (critical) return ['No. ', names(critical[1]), ` are in ${critical[0]}, and the remaining nodes cannot form a quorum.`];
+  if (critical) return ['No. ', names(critical[1]), ` are in ${critical[0]}. Losing that zone would break quorum.`];
   return zones.size === voters.length ? 'Yes. Each node is in a different zone.' : 'Yes. Quorum survives the loss of any one zone.';
 }
 
 function stateAnswer(c) {
   const check = c.state_check;
   if (!check) return 'Not compared yet. The nodes compare their state every 10 s.';
-  const when = `compared ${duration(now() - Date.parse(check.time))} ago at entry ${number(check.index)}.`;
+  const when = `Last compared ${duration(now() - Date.parse(check.time))} ago, at log index ${number(check.index)}.`;
   const missing = votersOf(c).filter(node => !check.nodes.includes(node.id));
-  return missing.length ? ['Not confirmed for ', names(missing), `, ${when}`] : `Yes, ${when}`;
+  return missing.length ? ['Not confirmed for ', names(missing), `. ${when}`] : `Yes. ${when}`;
 }
 
 function stabilityAnswer(c, events) {
@@ -112,7 +112,7 @@ function stabilityAnswer(c, events) {
   return [
     lost > MAX_LOST_LEADERS ? 'No. ' : 'Yes. ',
     `${c.leader} has been the leader${c.leader_since ? ' since ' + clock(c.leader_since) : ''} (term ${c.term}). `,
-    `${count(elections.length, 'election')} ${period}`, lost > 0 && `, ${lost} after the loss of a leader`, '.',
+    `${count(elections.length, 'election')} ${period}`, lost > 0 && `, ${lost} of them caused by a leader failure`, '.',
   ];
 }
 
@@ -120,7 +120,7 @@ function diskAnswer(nodes) {
   const spare = node => (node.disk_free ?? 0) - (node.disk_reserve ?? 0);
   const [least] = nodes.toSorted((a, b) => spare(a) - spare(b));
   return least && `${spare(least) > 0 ? 'Yes' : 'No'}. ${least.id} has the least free space (${bytes(least.disk_free)}). ` +
-    `It rejects new writes below ${bytes(least.disk_reserve)}.`;
+    `It rejects new writes when less than ${bytes(least.disk_reserve)} is free.`;
 }
 
 function versionAnswer(nodes) {
@@ -151,7 +151,7 @@ function certificateAnswer(c) {
     left > 0 ? [verdict, `. ${first.name} expires first, in ${duration(left)}.`] : `No. ${first.name} has expired.`,
     left < warning && h('span', {class: 'error'}, advice),
     nodes.map(({id, tls}) => tls.reload_error &&
-      h('p', {class: 'error'}, `${id} cannot reload a changed TLS file and would fail to restart: ${tls.reload_error}`)),
+      h('p', {class: 'error'}, `${id} cannot load a modified TLS file and would not come back up if restarted: ${tls.reload_error}`)),
   ];
 }
 
@@ -210,7 +210,7 @@ function effectOfFailure(c, node) {
   if (!c.leader) return 'It stops serving discovery.';
   if (!isHealthyVoter(node)) return 'Its clients fail over to other nodes.';
   if (!c.failure_tolerance) return 'Writes fail until quorum is restored.';
-  if (node.state === 'leader') return 'A new leader is elected in about a second. Writes wait; reads continue.';
+  if (node.state === 'leader') return 'A new leader is elected in about a second. Meanwhile, writes are delayed and reads continue.';
   return 'Its clients fail over to other nodes.' + (c.failure_tolerance === 1 ? ' A second failure would stop writes.' : '');
 }
 

@@ -158,7 +158,7 @@ export function describeFailing({failing, failingVersion}, {capitalize = false} 
     `${list(ids(same)).join('')} ${same.length > 1 ? 'are' : 'is'} failing with ${cause}`);
   if (failingVersion) {
     const version = `${capitalize ? 'Version' : 'version'} ${failingVersion.version}`;
-    texts.unshift(`${version} is failing ${percent(failingVersion.failed)} of its tries (${causesOf(failingVersion)[0]})`);
+    texts.unshift(`${version} is failing on ${percent(failingVersion.failed)} of tries (${causesOf(failingVersion)[0]})`);
   }
   return texts;
 }
@@ -212,7 +212,7 @@ export const problemsOf = memoize(({all, failingCalls, failingVersion, failing, 
   if (!all.length) parts.push('no instances registered');
   parts.push(...describeFailing({failing, failingVersion}));
   parts.push(...failures(unhealthy).map(({verbs, instances, place}) => subject(ids(instances), ...verbs) + place));
-  if (preserved.length) parts.push(subject(ids(preserved), 'unresponsive but kept available'));
+  if (preserved.length) parts.push(subject(ids(preserved), 'unresponsive but kept in rotation'));
   if (unknown.length) parts.push(subject(ids(unknown), 'has an unknown status', 'have an unknown status'));
   if (maintenance.length) {
     const reason = !parts.length && maintenance.length === 1 && maintenance[0].maintenance.reason;

@@ -200,14 +200,14 @@ const symbol = (style, kind, shape) =>
   h('svg', {class: classes('arrow', style), width: 16, height: 16, 'aria-hidden': 'true'}, h('path', {class: kind, d: `M8,8 ${shape}`}));
 
 const legend = calls => h('ul', {class: 'map-legend'},
-  h('li', {}, h('i', {class: 'line'}), 'Thicker: more traffic'),
+  h('li', {}, h('i', {class: 'line'}), 'Thicker lines carry more traffic'),
   h('li', {}, h('i', {class: 'line bad'}), 'Failing calls'),
   calls.some(securityText) && [
     h('li', {}, symbol(null, 'lock', LOCK), 'Encrypted'),
-    h('li', {}, symbol('would_be_refused', 'cross', CROSS), 'Would be refused'),
+    h('li', {}, symbol('would_be_refused', 'cross', CROSS), 'Would be refused if access rules were enforced'),
     h('li', {}, symbol('refused', 'cross', CROSS), 'Refused'),
   ],
-  h('li', {}, h('i', {class: 'box unhealthy'}), 'Down or failing calls'),
+  h('li', {}, h('i', {class: 'box unhealthy'}), 'Down, or calls to it are failing'),
   h('li', {}, h('i', {class: 'box warning'}), 'Has a failing or unhealthy instance'),
   h('li', {}, h('i', {class: 'box unregistered'}), 'Not registered'));
 

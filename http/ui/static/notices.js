@@ -29,7 +29,7 @@ function shownState() {
 export function notice(viewName) {
   const cluster = pollCluster().data;
   if (nodeIsDown()) {
-    return banner(`${nodeName()} is not responding.`, state.services && `${shownState()} Later changes are not shown.`,
+    return banner(`${nodeName()} is not responding.`, state.services && `${shownState()} This page is no longer updating.`,
       'This page will reconnect when the node is back. Other nodes may still be available.', openOn(otherNodes()));
   }
   if (!state.services || !cluster || viewName === 'cluster') return null;
@@ -42,7 +42,7 @@ export function notice(viewName) {
   }
   if (isStale()) {
     const reason = cluster.writes.reason ?? state.watchError?.message;
-    return banner(`${nodeName()} has stopped sending updates.`, `${shownState()} Later changes are not shown.`,
+    return banner(`${nodeName()} has stopped sending updates.`, `${shownState()} This page is no longer updating.`,
       [reason && sentence(reason) + ' ', 'The other nodes may have newer data.'], openOn(otherNodes()));
   }
   if (!cluster.writes.available) {
@@ -87,15 +87,15 @@ export function notReady() {
   const reason = pollCluster().data?.writes.reason;
   if (target > applied) {
     return message(`${nodeName()} is catching up.`,
-      h('p', {}, `It has applied ${number(applied)} of ${number(target)} log entries. Its data is stale, so nothing is shown ` +
-        'until it has caught up. Do not restart it.'),
+      h('p', {}, `It has applied ${number(applied)} of ${number(target)} log entries. Its data is stale, so this page stays empty ` +
+        'until the node has caught up. Do not restart the node.'),
       h('progress', {max: target, value: applied, 'aria-label': 'Entries applied'}),
       reason && h('p', {}, sentence(reason)),
       elsewhere);
   }
   return message(`${nodeName()} is not ready.`,
     h('p', {}, sentence(reason ?? error.message)),
-    h('p', {}, 'Its data may be stale, so nothing is shown until it has caught up with a leader. ',
+    h('p', {}, 'Its data may be stale, so this page stays empty until the node has caught up with a leader. ',
       link('View cluster', href('cluster')), '.'),
     elsewhere);
 }
@@ -119,7 +119,7 @@ export function noPermission(what, permission) {
   const readable = permissions?.read.filter(pattern => pattern !== '*') ?? [];
   return message(`You do not have permission to view ${what}.`,
     h('p', {}, `You are signed in as ${name}.`, readable.length > 0 && [' You have read access to ', list(readable), '.']),
-    h('p', {}, 'To request access, send this line to a cluster operator:'),
+    h('p', {}, 'To request access, send the following to a cluster operator:'),
     command(`${name} needs ${permission}`),
     h('p', {}, link('Back to services', href('services'))));
 }

@@ -98,7 +98,7 @@ export function overview(view) {
         h('span', {class: 'count', role: 'status'}, filtered && count(rows.length, 'service'))),
       table(view, rows, grouped, plots),
       plots && rows.length > 0 && h('p', {key: 'plots', class: 'rest count'},
-        `Calls to each service, after retries. Values cover the last ${callsWindow()}; `,
+        `Calls to each service. A retried call counts once. Values cover the last ${callsWindow()}; `,
         `plots cover ${duration(plots.axis.end - plots.axis.begin)}.`,
         seriesProblem(plots.series)),
       filtered && !rows.length && h('p', {key: 'none', class: 'rest count'},
@@ -287,7 +287,7 @@ const nothingToSee = () => message(may('read', '*') ? 'Nothing is registered yet
 function firstSteps() {
   const node = url('..').replace(/\/$/, '');
   return message('Nothing is registered yet.',
-    h('p', {}, 'Run any application through Muster. It is registered when it starts and deregistered when it exits:'),
+    h('p', {}, 'Start any application with muster run to register it on startup and deregister it on exit:'),
     command(`muster run hello --addr ${node} --port 8000 -- python3 -m http.server 8000`),
     h('p', {}, 'Or register over HTTP:'),
     command(`${curl('services/hello/instances/h1', '-X PUT ')} -d '{"address": "127.0.0.1", "port": 8000}'`),

@@ -150,7 +150,7 @@ export function servicePlots(view, name, transitions) {
   const overlay = [cursor, changes.map(change => vertical('change ' + change.condition, change.x))];
 
   return h('section', {key: 'plots', class: 'plots'},
-    h('h2', {}, 'Calls ', h('span', {}, `since ${exactClock(axis.begin)}, after retries.`,
+    h('h2', {}, 'Calls ', h('span', {}, `since ${exactClock(axis.begin)}. A retried call counts once.`,
       seriesProblem(series), ' ', readLimit())),
     h('div', {
       role: 'slider', tabindex: 0, 'aria-label': 'Selected time', 'aria-valuemin': axis.begin, 'aria-valuemax': axis.end - STEP,

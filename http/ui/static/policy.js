@@ -52,7 +52,7 @@ export function policyOf(name) {
   const entries = [
     ['Allowed callers', access && `${access.allow.join(', ') || 'none'} (${access.enforce ? 'enforced' : 'not enforced'})`],
     ['Split', split.size > 0 && [...shares, `unlisted versions: ${unlistedShare(split)}%`].join(', ')],
-    ['Automatic rollouts', policy.auto_rollout && `${policy.auto_rollout} each`],
+    ['Automatic rollouts', policy.auto_rollout && `${policy.auto_rollout} per rollout`],
     ['Accepted versions', versions(isAccepted)],
     ['Rejected versions', versions(rollout => rollout.state === 'rolled_back')],
     ['Sticky sessions', sticky && (sticky.header ? `header ${sticky.header}` : `cookie ${sticky.cookie}`)],

@@ -15,7 +15,7 @@ const VERDICTS = {promoted: 'promoted', skipped: 'accepted without a comparison'
 const ACTIONS = {
   abort: {
     label: 'Abort', states: ['running', 'promoted', 'skipped'],
-    effect: 'will be rejected and will receive traffic only if no other version is healthy. Its instances keep running.',
+    effect: 'will be rejected. Its instances will keep running, but will receive traffic only if no other version is healthy.',
   },
   promote: {
     label: 'Promote', states: ['running', 'rolled_back'],
@@ -71,7 +71,7 @@ function title({version, state, since}) {
   return [`${version} was ${VERDICTS[state]} `, h('span', {}, `at ${exactClock(Date.parse(since))}`)];
 }
 
-const status = ({step, elapsed, duration}) => `Step ${step} of 2. Compared for ${elapsed} of ${duration}.`;
+const status = ({step, elapsed, duration}) => `Step ${step} of 2. Comparing with the baseline: ${elapsed} of ${duration} elapsed.`;
 
 // Shows the buttons, or the question that one of them has opened. Another version or state closes the question.
 function controls(view, {service, version, state, id, started_at: startedAt}) {

@@ -75,16 +75,16 @@ function explanation(summary) {
   const sentences = describeFailing(summary, {capitalize: true}).map(text => text + '.');
   const causes = failingCalls ? causesOf(failingCalls) : [];
   if (causes.length && !sentences.length) sentences.push(`Failure causes: ${causes.join(', ')}.`);
-  if (summary.servedFrom) sentences.unshift(`It has been ${describeServedFrom(summary.servedFrom)}.`);
+  if (summary.servedFrom) sentences.unshift(`This service has been ${describeServedFrom(summary.servedFrom)}.`);
   const headlineHasNoShare = failingVersion || (failing.length && !failingCalls);
-  if (headlineHasNoShare) sentences.push(`After retries, ${percent(callsTo(name).failed)} of all calls are failing.`);
+  if (headlineHasNoShare) sentences.push(`Overall, ${percent(callsTo(name).failed)} of calls are failing after retries.`);
   const unresponsiveZones = new Set(preserved.map(instance => instance.zone));
   const takenOut = new Set(unhealthy.filter(instance => unresponsiveZones.has(instance.zone) && isUnresponsive(instance)));
   if (preserved.length) {
     const unresponsive = [...preserved, ...takenOut];
     sentences.push(`${count(unresponsive.length, 'instance')}${placeOf(unresponsive)} stopped responding at the same time.`,
-      'This looks like a network failure rather than crashes,',
-      `so Muster marked ${number(takenOut.size)} as unhealthy and kept ${number(preserved.length)} available. Check the network first.`);
+      'This looks like a network failure rather than a problem with the instances,',
+      `so Muster marked ${number(takenOut.size)} as unhealthy and kept ${number(preserved.length)} in rotation. Check the network first.`);
   }
   for (const {verbs: [one, many], instances, place} of failures(unhealthy.filter(instance => !takenOut.has(instance)))) {
     const what = subject(ids(instances), `${place} ${one}`.trim(), `${place} ${many}`.trim());
@@ -242,10 +242,10 @@ function expiry({expired_at: expiredAt, deregister_after: delay}) {
 
 // Describes the result of a check, like Check.Explanation in package registry. It returns undefined if there is nothing to say.
 function explain({preserved, reason, output, ttl, hold_time: holdTime}) {
-  if (preserved) return `${output}; kept in discovery because too many instances in the same service and zone are timing out at once`;
+  if (preserved) return `${output}; kept in rotation because too many instances in the same service and zone are timing out at once`;
   if (reason === 'partly_reachable') return `partly reachable: ${output}`;
   if (reason === 'ttl_expired') return `TTL expired: no heartbeat for ${ttl}`;
-  if (reason === 'damped') return `damped: the instance is flapping and stays out of discovery until its checks have passed for ${holdTime}`;
+  if (reason === 'damped') return `flap damping: the instance is excluded from discovery until its checks have passed for ${holdTime}`;
   return output;
 }
 
@@ -253,7 +253,7 @@ function evidence({maintenance, expired, failing_host_check: hostCheck, lease, r
   if (maintenance.host) return `inherited from host ${maintenance.host}` + (maintenance.reason ? ': ' + maintenance.reason : '');
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
-  const outputOf = check => check.preserved ? 'no response, but kept available' : explain(check) ?? check.status;
+  const outputOf = check => check.preserved ? 'no response, but kept in rotation' : explain(check) ?? check.status;
   const results = [...Map.groupBy(worstFirst, outputOf)]
     .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
   const hostFailure = hostCheck && `host check ${hostCheck} is not passing`;
@@ -261,10 +261,12 @@ function evidence({maintenance, expired, failing_host_check: hostCheck, lease, r
 }
 
 function details({service, id, tags, metadata = {}, lease, reported, maintenance, checks = []}) {
-  const removal = lease?.deregister_after ? `removed ${lease.deregister_after} after it expires` : 'never removed automatically';
+  const removal = lease?.deregister_after
+    ? `the instance is removed ${lease.deregister_after} after the lease expires`
+    : 'the instance is never removed automatically';
   const rule = check => check.type !== 'ttl'
     ? `${check.type} ${check.path ?? ''} every ${check.interval}, unhealthy after ${count(check.fall, 'failure')}`
-    : check.ttl ? `unhealthy after ${check.ttl} without a report` : 'set by a client';
+    : check.ttl ? `unhealthy after ${check.ttl} without a report` : 'status set by a client';
   const describe = check => `${rule(check)}. Currently ${check.status}${explain(check) ? ': ' + explain(check) : ''}`;
   return definitions(null, [
     ['Tags', tags?.join(', ')],
@@ -381,7 +383,7 @@ function maintenanceForm(view, summary, instance) {
 
 function effectOfMaintenance({name, available}, instance) {
   const others = available.filter(other => other !== instance);
-  if (!isAvailable(instance)) return 'This instance is not receiving traffic, and will not receive any when it recovers.';
+  if (!isAvailable(instance)) return 'This instance already receives no traffic. Maintenance keeps it out of rotation even if it recovers.';
   if (!others.length) return `This is the last available instance. Calls will fail unless ${name} can fail over to another site.`;
   if (instance.zone && !others.some(other => other.zone === instance.zone)) {
     return `No other instance in ${instance.zone} is available. Traffic will go to other zones.`;

@@ -52,7 +52,7 @@ function showForm(failure, onSuccess) {
       }),
       h('button', {class: 'button main'}, 'Sign in'),
       h('p', {id: 'failure', class: 'error', role: 'alert'}, failure)),
-    h('p', {class: 'count'}, 'The token is stored in this tab until you sign out or close it. An operator can create one with:'),
+    h('p', {class: 'count'}, 'The token is stored until you sign out or close this tab. An operator can create a token with:'),
     h('pre', {class: 'command'}, `muster token create NAME --read '*'`))));
   $('#token').focus();
   $('#token').select();
