@@ -348,7 +348,7 @@ func TestIdentityMistakes(t *testing.T) {
 	}
 	line := "run web --port 1 --identity --identity-dir " + t.TempDir()
 	run(t, m.addr, line+m.token("--write *")+" -- true").wantError(exitDenied, "--identity web")
-	run(t, serveCluster(t), line+" -- true").wantError(exitConflict, "tls-dir", "--secure")
+	run(t, serveCluster(t), line+" -- true").wantError(exitConflict, "tls-dir", "muster help dev")
 
 	must(t, errors.Join(os.Remove(m.pki+"/n1/services.crt"), os.Remove(m.pki+"/n1/services.key")))
 	m.await(func() string { return run(t, m.addr, "run web --port 1 --identity"+m.asOperator+" -- true").stderr },

@@ -59,6 +59,21 @@ payments  5s       -            -        0       -             2.9=0%
 		"the traffic share of version 3 was set to 2.5%", "the policy was deleted")
 }
 
+func TestSplitSuggestsClearOnlyIfAnotherVersionCanTakeOver(t *testing.T) {
+	addr := serveCluster(t)
+	startVersion(t, addr, "1")
+	run(t, addr, "split payments 2=0").wantSuccess()
+	r := run(t, addr, "split payments 1=0")
+	r.wantError(exitConflict, "start another version")
+	if strings.Contains(r.stderr, "--clear") {
+		t.Errorf("got %q, want no hint to use --clear, which would fail too", r.stderr)
+	}
+
+	startVersion(t, addr, "2")
+	run(t, addr, "split payments 1=0").wantError(exitConflict, "--clear")
+	run(t, addr, "split payments --clear 1=0").wantSuccess()
+}
+
 func TestRouteWithoutTimeoutIsStored(t *testing.T) {
 	addr := serveCluster(t)
 	file := filepath.Join(t.TempDir(), "policy.yaml")

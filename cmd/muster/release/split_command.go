@@ -115,10 +115,16 @@ func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares regist
 		return fmt.Sprintf("the split of %s is %s (index %d)\n%s",
 			next.Service, cmp.Or(r.Body.Split.String(), "removed"), r.Index, cli.ShowDrain(r.Body.DrainResult))
 	})
-	if len(s.Policy.Split) > 0 {
+	if len(s.Policy.Split) > 0 && hasSeveralVersions(s.Instances) {
 		return cli.HintIf(err, fault.ErrConflict, "add --clear to replace the existing shares")
 	}
 	return err
+}
+
+func hasSeveralVersions(instances []*registry.Instance) bool {
+	return slices.ContainsFunc(instances, func(i *registry.Instance) bool {
+		return i.Version() != instances[0].Version()
+	})
 }
 
 // showSplit lists the versions that have a share or instances.

@@ -99,7 +99,7 @@ func (f *IdentityFlags) awaitCertificate(ctx context.Context, id *mtls.Identity)
 		cancel()
 		switch {
 		case isRefusal(err):
-			return cli.HintIf(err, fault.ErrConflict, "to test mTLS locally, run 'muster dev --secure'")
+			return err
 		case f.Dir == "":
 			return nil
 		case err == nil:
