@@ -109,7 +109,7 @@ func TestRemovalThatWouldLoseTheQuorumIsRejected(t *testing.T) {
 		dead.stop()
 		for _, n := range []*testNode{live, leader} {
 			_, err := live.RemoveNode(testContext(t), n.config.Self.Name, false, "")
-			if !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "quorum") {
+			if !errors.Is(err, fault.ErrConflict) || !strings.Contains(err.Error(), "would lose quorum") {
 				t.Errorf("%s was removed: %v, want a conflict about the quorum", n.config.Self.Name, err)
 			}
 		}

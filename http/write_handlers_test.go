@@ -476,9 +476,9 @@ func TestCallSeries(t *testing.T) {
 				`"web":[]},` +
 				`"missing_nodes":[]}`)
 		f.get(api.PathCallSeries+"?service=payments&service=secret", shop).wantProblem(api.CodeForbidden)
-		f.get(api.PathCallSeries, shop).wantProblem(api.CodeInvalidRequest, "30")
+		f.get(api.PathCallSeries, shop).wantProblem(api.CodeInvalidRequest, "between 1 and 30")
 		f.get(api.PathCallSeries+"?"+strings.Repeat("service=web&", 31), shop).
-			wantProblem(api.CodeInvalidRequest, "31")
+			wantProblem(api.CodeInvalidRequest, "got 31")
 		f.get(api.PathCallSeries+"?service=web+secret", admin).wantProblem(api.CodeInvalidRequest, "not a valid name")
 	})
 }

@@ -27,7 +27,7 @@ func TestProxyFollowsThePolicy(t *testing.T) {
 			{Prefix: "/call", Timeout: new(short)}, {Prefix: "/try", TryTimeout: short},
 		}})
 	f.get("http://payments/call").wantError(http.StatusGatewayTimeout, "http_response_timeout", "policy")
-	f.get("http://payments/try").wantError(http.StatusGatewayTimeout, "http_response_timeout", "try")
+	f.get("http://payments/try").wantError(http.StatusGatewayTimeout, "http_response_timeout", "per-try")
 	pinned := f.request(http.MethodGet, "http://payments/", nil)
 	pinned.Header.Set("Pin", "2")
 	f.do(pinned).want("canary")

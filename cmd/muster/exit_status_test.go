@@ -103,7 +103,7 @@ func TestUsageErrors(t *testing.T) {
 		"services -o xml":                                       "must be table, json or yaml",
 		"services --addr ftp://x":                               `node address "ftp://x"`,
 		"services --addr http://h:1?v1":                         `node address "http://h:1?v1"`,
-		"server":                                                "--data-dir",
+		"server":                                                "--data-dir is required",
 		"server --data-dir x --addr http://h":                   "--addr has no effect on 'muster server'",
 		"server --data-dir x --log-level loud":                  "must be debug, info, warn or error",
 		"server --data-dir x --nonvoter":                        "--nonvoter requires --join",
