@@ -25,7 +25,7 @@ func invalid(field, format string, args ...any) error {
 // then calls [params.err]. That method returns the first error. A parameter that was not taken is
 // an error too, because a misspelt parameter must not be ignored.
 type params struct {
-	rest     url.Values // not taken yet
+	unread   url.Values
 	firstErr error
 }
 
@@ -37,12 +37,12 @@ func newParams(r *nethttp.Request) *params {
 	if err != nil {
 		return &params{firstErr: invalid("query", "cannot be parsed: %v", err)}
 	}
-	return &params{rest: values}
+	return &params{unread: values}
 }
 
 func (p *params) err() error {
-	if p.firstErr == nil && len(p.rest) > 0 {
-		p.fail(slices.Min(slices.Collect(maps.Keys(p.rest))), "unknown parameter for this endpoint")
+	if p.firstErr == nil && len(p.unread) > 0 {
+		p.fail(slices.Min(slices.Collect(maps.Keys(p.unread))), "unknown parameter for this endpoint")
 	}
 	return p.firstErr
 }
@@ -80,8 +80,8 @@ func (p *params) text(name string) (string, bool) {
 
 // list takes a parameter that can be repeated.
 func (p *params) list(name string) []string {
-	values := p.rest[name]
-	delete(p.rest, name)
+	values := p.unread[name]
+	delete(p.unread, name)
 	if slices.Contains(values, "") {
 		p.fail(name, "must not be empty; omit it if it is not needed")
 	}
@@ -92,12 +92,12 @@ func (p *params) list(name string) []string {
 // Values may be empty.
 func (p *params) pairs(prefix string) map[string]string {
 	var pairs map[string]string
-	for name, values := range p.rest {
+	for name, values := range p.unread {
 		key, ok := strings.CutPrefix(name, prefix)
 		if !ok {
 			continue
 		}
-		delete(p.rest, name)
+		delete(p.unread, name)
 		switch {
 		case key == "":
 			p.fail(name, "missing key; use %sKEY=VALUE", prefix)

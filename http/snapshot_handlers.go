@@ -21,8 +21,8 @@ import (
 func (h *handler) saveSnapshot(w *response, r *nethttp.Request) error {
 	p := newParams(r)
 	// Backup scripts for Consul send the parameter stale without a value.
-	if slices.Equal(p.rest[api.ParamStale], []string{""}) {
-		p.rest.Set(api.ParamStale, "true")
+	if slices.Equal(p.unread[api.ParamStale], []string{""}) {
+		p.unread.Set(api.ParamStale, "true")
 	}
 	stale := p.flag(api.ParamStale)
 	c := p.consistency()

@@ -185,12 +185,12 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations: {summary: "Sync process {{ $labels.instance }} cannot update the registry, so the instances it copied may expire. Check its log for the cause."}
-      - alert: MusterSyncRejectingEntries
+      - alert: MusterSyncRefusingEntries
         # The instances of a refused entry stay, so nothing else shows the mistake until they are replaced.
         expr: muster_sync_refused_entries > 0
         for: 3m
         labels: {severity: warning}
-        annotations: {summary: "Sync process {{ $labels.instance }} is rejecting some entries in its source, so their new instances are not registered. Check its log for the cause."}
+        annotations: {summary: "Sync process {{ $labels.instance }} is refusing some entries in its source, so their new instances are not registered. Check its log for the cause."}
       - alert: MusterSyncDown
         # The second part is for a job that has lost all targets, as when Kubernetes can't replace a pod. It ends after an hour.
         expr: |

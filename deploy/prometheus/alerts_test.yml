@@ -300,11 +300,11 @@ tests:
       - {series: 'muster_sync_refused_entries{instance="a"}', values: 0 1x5}
       - {series: 'muster_sync_refused_entries{instance="b"}', values: 0 1 0x4}
     alert_rule_test:
-      - alertname: MusterSyncRejectingEntries
+      - alertname: MusterSyncRefusingEntries
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
-            exp_annotations: {summary: "Sync process a is rejecting some entries in its source, so their new instances are not registered. Check its log for the cause."}
+            exp_annotations: {summary: "Sync process a is refusing some entries in its source, so their new instances are not registered. Check its log for the cause."}
 
   - name: one sync dies, the pod of one vanishes, and the pod of one is replaced
     interval: 1m

@@ -137,9 +137,9 @@ func (s *script) tell(since, until time.Time, limit int) api.HistoryEventList {
 	return Events(records, Period{Since: since, Until: until}, limit)
 }
 
-// wantStory runs a script at midnight, an hour after version 1 has started as p1, p2, p3, q1 and r1. The story has a
-// line with the minute, the second, the kind and the text of each event, and then the summary.
-func wantStory(t *testing.T, want string, run func(s *script)) {
+// wantTimeline runs a script at midnight, an hour after version 1 has started as p1, p2, p3, q1 and r1. The timeline
+// has a line with the minute, the second, the kind and the text of each event, and then the summary.
+func wantTimeline(t *testing.T, want string, run func(s *script)) {
 	t.Helper()
 	s := newScript()
 	s.wait(-time.Hour)
@@ -161,7 +161,7 @@ func wantStory(t *testing.T, want string, run func(s *script)) {
 }
 
 func TestTwoReleasesAreNotAddedUp(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 release | p 2 began its rollout
 		00:01 change | p 2 started on 2 machines
 		00:05 rollback | p 2 rolled back: the reason
@@ -191,7 +191,7 @@ func TestTwoReleasesAreNotAddedUp(t *testing.T) {
 }
 
 func TestReleasesWithoutARollout(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 change | p 1: 3 instances stopped
 		00:01 release | p 2 started on 3 machines
 		00:09 release | q 2: q1 changed the version from 1 to 2
@@ -214,7 +214,7 @@ func TestReleasesWithoutARollout(t *testing.T) {
 }
 
 func TestUpgradeBeforeItsRolloutIsOneRelease(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 release | p 2: p1 changed the version from 1 to 2
 		00:02 release | p 2 began its rollout
 		1 release`,
@@ -225,7 +225,7 @@ func TestUpgradeBeforeItsRolloutIsOneRelease(t *testing.T) {
 }
 
 func TestPeriodInventsNoRelease(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 release | p 2 began its rollout
 		00:01 change | p 2: p4 started
 		00:03 rollback | p 2 rolled back: the reason
@@ -242,7 +242,7 @@ func TestPeriodInventsNoRelease(t *testing.T) {
 }
 
 func TestRollingRestartIsOneEvent(t *testing.T) {
-	wantStory(t, `00:00 change | p 1: 3 instances restarted`, func(s *script) {
+	wantTimeline(t, `00:00 change | p 1: 3 instances restarted`, func(s *script) {
 		for _, id := range []string{"p1", "p2", "p3"} {
 			s.stop(id)
 			s.start("1", id)
@@ -251,7 +251,7 @@ func TestRollingRestartIsOneEvent(t *testing.T) {
 }
 
 func TestCrashes(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 crash | p 1: p1 crashed with SIGKILL, and recovered after 2 seconds
 		10:03 crash | p 1: p2 crashed with SIGKILL, 21 times in 4 minutes
 		14:24 unhealthy | q 1: q1 stopped sending heartbeats
@@ -279,7 +279,7 @@ func TestCrashes(t *testing.T) {
 }
 
 func TestVersionThatCrashesAtStartupIsOneEvent(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 change | p 1: 2 instances stopped
 		00:02 crash | p 2: 2 instances crashed at startup with status 3, 120 times in 31 minutes
 		31:02 change | p 1: p1 started
@@ -335,7 +335,7 @@ func TestPeriodWithinACrashLoopHasIt(t *testing.T) {
 }
 
 func TestCrashThatACheckNoticesFirst(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 crash | p 1: p1 failed a health check (http), and recovered after 2 seconds
 		00:03 unhealthy | q 1: q1 failed a health check (http), and stopped sending heartbeats
 		00:05 unhealthy | p 1: p2 failed a health check (tcp), and recovered after 2 seconds
@@ -354,7 +354,7 @@ func TestCrashThatACheckNoticesFirst(t *testing.T) {
 
 // A liveness probe of Kubernetes does this to a version whose health check is broken.
 func TestRestartsOfAnUnhealthyInstanceAreOneEvent(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 change | p 1: p4 started
 		00:01 unhealthy | p 1: p4 failed a health check, 10 times in 27 seconds (http), and stopped
 		10 health failures`,
@@ -368,7 +368,7 @@ func TestRestartsOfAnUnhealthyInstanceAreOneEvent(t *testing.T) {
 }
 
 func TestFailedMachineIsOneEvent(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 unhealthy | 3 instances at 127.0.0.1 became unhealthy: p, q and r (http); 1 came back
 		3 health failures`,
 		func(s *script) {
@@ -380,7 +380,7 @@ func TestFailedMachineIsOneEvent(t *testing.T) {
 }
 
 func TestPoliciesAndNodes(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 change | p: the timeout was set to 5s; the traffic share of version 2 was set to 0%
 		00:01 change | p: the timeout changed from 5s to 1s; the traffic share of version 2 was removed
 		00:02 change | p: access enforcement was enabled; the timeout was removed; shop was added to the allowed callers
@@ -419,7 +419,7 @@ func TestClientName(t *testing.T) {
 }
 
 func TestSlowFlappingIsOneIncident(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 incident | p: 24% of calls failed in 3 bursts over 5 minutes (360 failures), initially mostly on p1
 		16:06 incident | p: 24% of calls started failing, mostly on p1 (ongoing)
 		2 incidents`,

@@ -22,7 +22,7 @@ func (s *script) copyFrom(site, id string) {
 }
 
 func TestFailoverIsOneEventWhileItsCopiesChange(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 crash | q 1: q1 crashed with SIGKILL
 		00:01 failover | q failed over and was served from north and west for 5 minutes
 		05:04 change | q 1: q2 started
@@ -44,7 +44,7 @@ func TestFailoverIsOneEventWhileItsCopiesChange(t *testing.T) {
 }
 
 func TestServiceOfTheOtherSiteIsNoFailover(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:00 change | s is served from west`,
 		func(s *script) { s.copyFrom("west", "s1") })
 }
@@ -67,7 +67,7 @@ func TestFailoverShowsInEachPeriodThatItOverlaps(t *testing.T) {
 }
 
 func TestFailoverWhoseBeginningHasLeftTheHistory(t *testing.T) {
-	wantStory(t, `
+	wantTimeline(t, `
 		00:02 failover | q is no longer served from west
 		1 failover`,
 		func(s *script) {

@@ -190,7 +190,7 @@ func Explain(change operation.Change) (cause Cause) {
 			cause = Cause{Code: CauseMaintenance, Text: m.Reason, Host: cmp.Or(m.Host, change.Old.Maintenance.Host)}
 		}
 	case operation.UpdateCheck:
-		cause = Cause{Code: ruleOfCheck(op), Check: op.Check, Text: op.Report.Output, Cause: op.Cause}
+		cause = Cause{Code: causeOfCheck(op), Check: op.Check, Text: op.Report.Output, Cause: op.Cause}
 	}
 
 	// The strings are copied, because a substring would keep the whole operation in memory.
@@ -204,7 +204,7 @@ func Explain(change operation.Change) (cause Cause) {
 	return cause
 }
 
-func ruleOfCheck(op operation.UpdateCheck) CauseCode {
+func causeOfCheck(op operation.UpdateCheck) CauseCode {
 	switch {
 	case op.Report.Status == registry.Unknown:
 		return CauseCheckNotRun

@@ -142,7 +142,7 @@ func TestNightIsToldAfterARestart(t *testing.T) {
 	}
 	n.cluster.AwaitReady()
 
-	story := []string{
+	events := []string{
 		`ledger: 2\d% of calls failed for 2 minutes \(\d+ failures\), initially mostly with status 5xx`,
 		`search 1\.9: 127\.0\.0\.12:\d+ crashed with SIGKILL`,
 		`payments 2\.4 began its rollout`,
@@ -150,8 +150,8 @@ func TestNightIsToldAfterARestart(t *testing.T) {
 		`payments 2\.4 rolled back: .* failed`,
 		`Muster [^\n]*started on n\d after a crash`,
 	}
-	slices.Reverse(story)
-	latestFirst := "(?s)" + strings.Join(story, ".*")
+	slices.Reverse(events)
+	latestFirst := "(?s)" + strings.Join(events, ".*")
 	t.Log("muster why --since 12h\n" + n.await(latestFirst, "why", "--since", "12h"))
 	t.Log("muster doctor\n" + n.await(`(?s)rolled back.*crashed.*ledger: `, "doctor"))
 	n.wantFailedCalls("ledger", failedAtLedger.Load())

@@ -20,9 +20,9 @@ const (
 	// staleSplitAge is how long a split must be unchanged to count as a forgotten release.
 	staleSplitAge = 24 * time.Hour
 
-	// allCalls is the share of all calls, in percent.
+	// fullShare is the share of all calls, in percent.
 	// It is the rest of a split in which no listed version has a share.
-	allCalls = 100
+	fullShare = 100
 )
 
 // listOf joins the names of services, up to maxNamedServices.
@@ -109,7 +109,7 @@ func (s *survey) checkSplits() (f findings) {
 	}
 	for _, p := range s.policies.Policies {
 		age := time.Since(p.SplitSince.Time())
-		hasShares := p.Split.UnlistedShare() < allCalls
+		hasShares := p.Split.UnlistedShare() < fullShare
 		if hasShares && age > staleSplitAge {
 			message := fmt.Sprintf("%s: the traffic split (%s) has not changed for %.0f hours",
 				p.Service, p.Split, age.Hours())

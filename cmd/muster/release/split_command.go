@@ -84,14 +84,14 @@ func parseShares(args []string) (registry.Split, error) {
 	return shares, nil
 }
 
-// allCalls is the highest share, in percent.
-const allCalls = 100
+// fullShare is the highest share, in percent.
+const fullShare = 100
 
 var validPercent = regexp.MustCompile(`^\d+(\.\d\d?)?%?$`)
 
 func parsePercent(text string) (percent float64, ok bool) {
 	percent, _ = strconv.ParseFloat(strings.TrimSuffix(text, "%"), 64)
-	return percent, validPercent.MatchString(text) && percent <= allCalls
+	return percent, validPercent.MatchString(text) && percent <= fullShare
 }
 
 func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares registry.Split) error {
