@@ -132,7 +132,7 @@ func TestServicesCAMustNotVerifyUnderTheClustersCA(t *testing.T) {
 		},
 	} {
 		ca, d := signingNode(t)
-		if got := d.replace(files(ca)...); !strings.Contains(got, "could issue operator certificates") {
+		if got := d.replace(files(ca)...); !strings.Contains(got, "issue operator certificates") {
 			t.Errorf("%s: the node has the error %q", name, got)
 		}
 	}

@@ -21,7 +21,7 @@ func (v View) authorizeUnnamedService(permission auth.Permission, service string
 	if service == registry.HostService || v.mayRead(service) {
 		return v.node.authorize(v.caller, permission, service)
 	}
-	detail := fmt.Sprintf("this ID or host is in use by another service, for which you lack %s permission; "+
+	detail := fmt.Sprintf("this ID or host is in use by another service (missing permission: %s on that service); "+
 		"choose a different ID or host name", permission)
 	return v.node.refuse(v.caller, api.NewProblem(api.CodeForbidden, detail))
 }
