@@ -158,10 +158,10 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 		slices.Sort(got)
 		want := []string{
 			"MusterRolloutFailed payments",
-			"MusterServiceHighErrorRate broken",
 			"MusterServiceDown expired",
 			"MusterServiceDown removed",
 			"MusterServiceFailedOver web",
+			"MusterServiceHighErrorRate broken",
 			"MusterSyncSourceFailing ", // from Kubernetes
 			"MusterSyncSourceFailing ", // from west
 		}
