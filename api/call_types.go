@@ -198,7 +198,7 @@ func (s *ServiceCalls) Problem() string {
 		// Open circuit breakers also make callers find no instance, so this cause comes first.
 		return fmt.Sprintf("%s (%s)", problem, s.Instances[0].Cause)
 	case s.Results[ResultNoInstance] > 0:
-		return problem + "; callers found no available instance"
+		return problem + "; no instance was available"
 	case len(s.Instances) > 0:
 		return fmt.Sprintf("%s (%s)", problem, s.Instances[0].Cause)
 	default:

@@ -197,7 +197,7 @@ func OpenCA(dir, cluster string) (*CA, error) {
 
 // ErrHostsRequired is returned by [CA.Issue] when no hosts are given for a node and they cannot be
 // read from its previous certificate.
-var ErrHostsRequired = errors.New("the node's DNS names and addresses must be specified")
+var ErrHostsRequired = errors.New("specify at least one DNS name or IP address for the node")
 
 // Issue writes the whole TLS directory of a valid subject, and returns the certificate. The
 // directory gets a new key, and a copy of the CA's certificates. A node also gets copies of the
@@ -222,7 +222,7 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	previous, err := readCertificates(filepath.Join(dir, CertificateFile))
 	if err == nil {
 		if old, _ := IdentityOf(previous[0]); old.Role != s.Role {
-			return nil, fmt.Errorf("%s already contains a certificate with role %q; choose a different name",
+			return nil, fmt.Errorf("directory %s already contains a certificate with role %q; choose a different name",
 				dir, old.Role)
 		}
 		template.DNSNames = previous[0].DNSNames

@@ -26,7 +26,7 @@ const (
 )
 
 // ErrNoServicesCA means that a node can't issue certificates to services.
-var ErrNoServicesCA = errors.New("no services CA is configured on this node; " +
+var ErrNoServicesCA = errors.New("this node does not have the services CA; " +
 	"copy " + ServicesCAFile + " and " + ServicesKeyFile +
 	" (created by 'muster tls init') into each node's TLS directory")
 
@@ -167,7 +167,7 @@ func (ca *CA) CopyServicesCA() (dirs []string, _ error) {
 		return nil, err
 	}
 	if files == nil {
-		return nil, fmt.Errorf("%s does not contain %s and %s; create them with 'muster tls init'",
+		return nil, fmt.Errorf("directory %s does not contain %s and %s; create them with 'muster tls init'",
 			ca.dir, ServicesCAFile, ServicesKeyFile)
 	}
 	trusted, err := parseCertificates(files[0].content)

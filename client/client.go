@@ -47,9 +47,9 @@ var (
 	// but its most recent snapshot may be stale.
 	ErrUnreachable = errors.New("client: no node is responding")
 
-	// ErrClusterReset is reported by a watch after the cluster has been restored from older data or
-	// replaced by another cluster. The next snapshot may be older than the previous one.
-	ErrClusterReset = errors.New("client: cluster was restored from older data or replaced")
+	// ErrClusterReset is reported by a watch after the cluster has been replaced by another cluster
+	// or restored from older data. The next snapshot may be older than the previous one.
+	ErrClusterReset = errors.New("client: cluster was replaced, or was restored from older data")
 
 	// ErrTooManyServices is returned when the client has reached the limit on the number of
 	// services that it can watch at once.
@@ -63,9 +63,9 @@ var (
 	// ErrOtherCluster is returned when every reachable node belongs to a cluster other than the one
 	// that the client has been using.
 	//
-	// The client switches to the new cluster once an address in [Config.Addrs] has pointed to it
-	// for 30 seconds. If the new cluster was rebuilt from the old one with 'muster recover', the
-	// client switches immediately.
+	// If a node in [Config.Addrs] keeps reporting a different cluster for 30 seconds, the client
+	// switches to that cluster. If that cluster was rebuilt from the old one with 'muster recover',
+	// the client switches immediately.
 	ErrOtherCluster = apiclient.ErrClusterMismatch
 )
 

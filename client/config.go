@@ -29,9 +29,9 @@ type Config struct {
 	// The scheme defaults to HTTP, or to HTTPS if CAFile or TLSDir is set. An address may also
 	// point to a load balancer and include a path prefix, as in https://tools.example/muster.
 	//
-	// The client discovers the remaining nodes automatically. However, watches connect to a
-	// discovered node only if the listed nodes fail. To spread watches across the cluster, list
-	// every node, including read replicas.
+	// The client discovers the other nodes automatically, but uses them for watches only if those
+	// in Addrs fail. To spread watches across the cluster, list every node, including read
+	// replicas.
 	//
 	// If Addrs is empty, the client uses the comma-separated list in the MUSTER_ADDR environment
 	// variable, or 127.0.0.1:7300 if that is not set.
@@ -50,14 +50,17 @@ type Config struct {
 	// environment variable, falling back to MUSTER_TOKEN.
 	Token, TokenFile string
 
-	// CAFile is the path of a file that contains the cluster's CA certificates. TLSDir is the path
-	// of a directory that contains an operator's client certificate. The files are reloaded when
-	// they change. Applications should use a token instead of TLSDir, because an operator
-	// certificate grants all permissions.
+	// CAFile is the path of a file that contains the cluster's CA certificates. The file is
+	// reloaded when it changes.
 	//
 	// If CAFile, TLSDir, TLSConfig and Transport are all unset, the client uses the MUSTER_CA_FILE
 	// and MUSTER_TLS_DIR environment variables.
-	CAFile, TLSDir string
+	CAFile string
+
+	// TLSDir is the path of a directory that contains an operator's client certificate. The files
+	// are reloaded when they change. An operator certificate grants all permissions, so
+	// applications should authenticate with a token instead. See CAFile for the default.
+	TLSDir string
 
 	// Identity is the service name in this application's mTLS certificate. Setting it requires a
 	// cluster with TLS enabled and a token with the identity permission. See

@@ -45,8 +45,8 @@ func (e *DrainError) Unwrap() error { return e.Err }
 
 // Drain takes the instance out of service gracefully. It stops sending heartbeats, deregisters the
 // instance, and waits for the clients that are watching the service to acknowledge the change. Once
-// Drain succeeds, clients that use this package no longer pick the instance. Drain waits for other
-// clients only if they have enabled acknowledgements on their watches.
+// Drain succeeds, clients that use this package no longer pick the instance. A client that does not
+// use this package must enable acknowledgements on its watch, or Drain will not wait for it.
 //
 // Earlier calls may still be in flight, so shut the server down gracefully after Drain returns.
 //

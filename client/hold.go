@@ -22,10 +22,11 @@ type HoldError struct {
 	// cases:
 	//
 	//   - Its version is the canary and is still being evaluated.
-	//   - Its version was rejected, but no accepted version has a healthy instance. If none becomes
-	//     healthy within [registry.RolloutGracePeriod], Muster falls back to the rejected version.
+	//   - Its version was rejected, but may be needed as a fallback because no accepted version has
+	//     a healthy instance. The fallback takes effect after [registry.RolloutGracePeriod].
 	//
-	// Pending is false if the registry refuses the client's credentials.
+	// Even in these cases, Pending is false if the registry rejects the client's credentials,
+	// because the client can then no longer follow the rollout.
 	Pending bool
 
 	// Elapsed is the time spent evaluating the canary so far, and Duration is the total evaluation
@@ -120,8 +121,8 @@ func newHoldError(r *api.Rollout, problem error) *HoldError {
 		e.detail = r.Warning
 	case r.BaselineHealthy == 0 && problem == nil:
 		e.Pending = true
-		e.detail += "; no accepted version is healthy, so this instance will become ready within " +
-			registry.RolloutGracePeriod.String()
+		e.detail += "; no accepted version is healthy, so Muster will fall back to this version " +
+			"and the instance will become ready within " + registry.RolloutGracePeriod.String()
 	}
 	return e
 }

@@ -17,9 +17,9 @@ const cachedNodesWait = 3 * time.Second
 // a container with published ports, configure the address explicitly instead. If the address can
 // change, see [Client.AwaitAddressChange].
 //
-// If [Config.Addrs] contains only loopback addresses, LocalAddress fetches the addresses that the
-// nodes advertise and uses those instead. The result is therefore a loopback address only if the
-// whole cluster runs on loopback.
+// If [Config.Addrs] contains only loopback addresses, LocalAddress asks the nodes for their
+// advertised addresses and returns the source address that is used to reach those. It returns a
+// loopback address only if the whole cluster runs on loopback.
 //
 // The advertised addresses are cached in memory and in [Config.CacheFile]. LocalAddress falls back
 // to the cache if fetching them fails or takes more than 3 seconds. When nothing is cached, the

@@ -18,12 +18,13 @@ const rulesRetryDelay = 10 * time.Second
 
 // Listener wraps l in a listener that terminates mTLS for the service named by [Config.Identity].
 // The listener presents the service's certificate and applies the service's access rules, which
-// specify who may call it. Serve HTTP, gRPC or any other protocol on the listener without adding
-// TLS. Closing the listener closes l. If Config.Identity is not set, Listener returns l unchanged.
+// specify who may call it. It handles encryption itself, so the server on top of it (HTTP, gRPC or
+// any other protocol) needs no TLS configuration. Closing the listener closes l. If Config.Identity
+// is not set, Listener returns l unchanged.
 //
 // The listener also accepts plaintext connections, unless [Config.RejectPlaintext] is set or the
-// access rules are enforced. It detects mTLS from the first byte that the caller sends, so
-// plaintext connections do not work in two cases:
+// access rules are enforced. It detects mTLS from the first byte that the caller sends, so callers
+// without mTLS cannot connect in two cases:
 //
 //   - The protocol requires the server to send data first, as MySQL and SMTP do.
 //   - The server adds its own layer of TLS.
@@ -73,8 +74,8 @@ func CallerOf(r *http.Request) string {
 // CallerAt is like [CallerOf], but for servers that do not use HTTP. It returns the name of the
 // service that opened a connection to a [Client.Listener].
 //
-// Pass conn.LocalAddr(), not the remote address: the listener stores the caller's name in the local
-// address of each connection.
+// The argument must be the result of conn.LocalAddr, not conn.RemoteAddr. For connections accepted
+// by the listener, that [net.Addr] also carries the caller's identity.
 func CallerAt(local net.Addr) string { return mtls.CallerAt(local) }
 
 // followRules passes the access rules to the listeners until ctx ends.

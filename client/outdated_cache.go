@@ -43,7 +43,7 @@ type staleCacheError struct {
 }
 
 func (e *staleCacheError) Error() string {
-	return fmt.Sprintf("cached instances of %q are %s old and may be stale: %v",
+	return fmt.Sprintf("cached instance list for %q is %s old and may be stale: %v",
 		e.service, e.age.Round(time.Second), e.reason)
 }
 

@@ -34,8 +34,10 @@ var (
 // An instance is ready when all of the following are true:
 //
 //   - It is registered and healthy.
-//   - It is reachable under its service's access rules.
+//   - It accepts mTLS, if its service enforces access rules.
 //   - It is not held back by a rollout (see below).
+//
+// AwaitReady may also return nil during a registry outage (see below).
 //
 // If onWait is not nil, AwaitReady calls it at least every 4 seconds with the reason for the wait.
 // onWait runs in the calling goroutine.
@@ -57,9 +59,11 @@ var (
 //
 // # Registry outages
 //
-// If the registry has been down for 5 seconds, AwaitReady returns nil, because callers may still
-// have the instance in their caches. An authentication failure does not count as an outage.
-// AwaitReady keeps waiting through an outage in two cases:
+// If the registry has been down for 5 seconds, AwaitReady stops waiting and returns nil, because
+// callers may still have the instance in their caches. An authentication failure does not count as
+// an outage.
+//
+// An outage must not let a bad version through, so AwaitReady keeps waiting in two cases:
 //
 //   - The instance was already being held back.
 //   - The instance is registered with a version, but the client does not know yet whether a rollout

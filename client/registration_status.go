@@ -17,15 +17,15 @@ import (
 // State is the state of a [Registration].
 type State string
 
-// These are the states of a [Registration]. Deregistered and Abandoned are final. Superseded is
-// final only after Close or Drain has been called.
+// These are the states of a [Registration]. Deregistered and Abandoned are final. A Superseded
+// registration can become active again, unless Close or Drain has been called.
 const (
 	Registering  State = "registering"  // the registry has not acknowledged the instance yet
 	Registered   State = "registered"   // the instance is registered and heartbeats are succeeding
 	Retrying     State = "retrying"     // the last request to the registry failed; the client is retrying
 	Refused      State = "refused"      // the registry rejected the instance; the client retries every 30 seconds
 	Deregistered State = "deregistered" // the instance was removed by Close or Drain
-	Abandoned    State = "abandoned"    // the client was closed, so the lease will expire
+	Abandoned    State = "abandoned"    // the client was closed without deregistering; the lease will expire
 
 	// Superseded means that a newer process has taken over the instance. The client registers the
 	// instance again once the newer process has deregistered it or stopped sending heartbeats.

@@ -18,8 +18,8 @@ import (
 // consumer may miss intermediate snapshots, but always receives the latest one.
 //
 // The first snapshot reflects this client's own writes, unless all nodes are unreachable. If no
-// fresh snapshot arrives within a second, Watch starts with a cached snapshot, provided that it
-// meets this guarantee.
+// fresh snapshot arrives within a second, Watch starts with a cached snapshot, as long as it
+// includes those writes.
 //
 // Watch may also yield the following errors, none of which ends the iteration:
 //
@@ -28,7 +28,8 @@ import (
 //     error.
 //   - [ErrForbidden] if the token is not allowed to read the service.
 //   - [ErrTooLarge] if the service exceeds the client's size limit.
-//   - [ErrClusterReset] if the next snapshot may be older than the previous one.
+//   - [ErrClusterReset] if the cluster was replaced, or was restored from older data. The next
+//     snapshot may be older than the previous one.
 //
 // The following errors end the iteration:
 //

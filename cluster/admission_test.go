@@ -48,7 +48,7 @@ func TestCopiesDoNotReachTheOriginalCluster(t *testing.T) {
 				for _, n := range copies {
 					testutil.Eventually(t, testTimeout, func() error {
 						if err := n.Removed(); err == nil ||
-							!strings.Contains(err.Error(), "copy of the data directory") {
+							!strings.Contains(err.Error(), "data directory was copied from node") {
 							return fmt.Errorf("the copy of %s says %w, want that it is a copy", n.config.Self.Name, err)
 						}
 						return nil

@@ -114,7 +114,7 @@ func TestBootstrapContinuesAfterARestart(t *testing.T) {
 		if clusterID == "" || first.ClusterID() != clusterID {
 			t.Fatalf("the first node has voted for %q, the second for %q, want the same", first.ClusterID(), clusterID)
 		}
-		second.waitForReason(`waiting for node "n1"`)
+		second.waitForReason(`without node "n1"`)
 
 		joining(second)(&first.config)
 		first.config.Self.BootstrapExpect = 3

@@ -58,7 +58,7 @@ func (m *Machine) CheckCapacity(command Command) error {
 		if command.kind == stepChunk && command.number >= uint64(m.capacity/maxChunkSize) {
 			m.refusals.Add(1)
 			return fmt.Errorf("%w (limit=state): snapshot exceeds the registry capacity of %s; "+
-				"give all nodes more memory",
+				"increase the memory on every node",
 				registry.ErrInvalid, humanize.IBytes(uint64(m.capacity)))
 		}
 	}
@@ -69,7 +69,7 @@ func (m *Machine) checkRoomForPolicy(state *catalog.State, service string) error
 	if state.Size() < m.capacity || state.Policy(service) != nil { // Only a new policy increases the size.
 		return nil
 	}
-	return m.refuseAsFull(state, "delete other policies or instances, or give all nodes more memory")
+	return m.refuseAsFull(state, "delete unused policies or instances, or increase the memory on every node")
 }
 
 func (m *Machine) refuseAsFull(state *catalog.State, advice string) error {
@@ -83,7 +83,7 @@ func (m *Machine) exceeds(state *catalog.State, op operation.Operation) (advice 
 	switch op := op.(type) {
 	case operation.Register:
 		if state.Size() >= m.capacity && state.Grows(&op.Instance) {
-			return "deregister instances, or give all nodes more memory"
+			return "deregister instances, or increase the memory on every node"
 		}
 	case operation.ReportHealth:
 		return m.textExceeds(state, op.Report.Output)

@@ -162,9 +162,9 @@ func (s rolloutService) retry(version string) error {
 		return fmt.Errorf("%w: %s %s has been accepted; only rejected versions can be retried",
 			fault.ErrConflict, s.name, version)
 	case startsNow && canary != nil:
-		return fmt.Errorf("%w: retrying would supersede the ongoing rollout of %s %s; "+
+		return fmt.Errorf("%w: cannot retry version %s during the ongoing rollout of %s %s; "+
 			"wait for that rollout to finish, or abort it first",
-			fault.ErrConflict, s.name, canary.Version)
+			fault.ErrConflict, version, s.name, canary.Version)
 	}
 	isRetried := func(r registry.Rollout) bool { return r.Version == version }
 	s.store(slices.DeleteFunc(slices.Clone(s.rollouts()), isRetried))

@@ -112,7 +112,7 @@ func TestReadSnapshotRejectsInvalidRecords(t *testing.T) {
 		},
 		"and not counted": {join(header, good[2:]), "11 instances, expected 12"},
 		"an instance comes twice": {
-			join(good[:2], good[1:]), `i0" in table instances follows "service-00000\x00i0"`,
+			join(good[:2], good[1:]), `i0" in table "instances" follows "service-00000\x00i0"`,
 		},
 		"instances in the wrong order":      {join(header, instances[10:], instances[:10], services), "out of order"},
 		"services in the wrong order":       {join(header, instances, services[1:], services[:1]), "no service record"},

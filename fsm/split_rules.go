@@ -41,7 +41,8 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 	}
 	advice := "start another version first"
 	if len(running) > 1 {
-		advice = fmt.Sprintf("to shift traffic to the other versions, replace the split with %s=0", running[live])
+		advice = fmt.Sprintf("to send all traffic to the other versions, omit them and set the split to just %s=0",
+			running[live])
 	}
 	return fmt.Errorf("%w: split %s would leave every running version of %s without traffic; %s",
 		fault.ErrConflict, next.Split, next.Service, advice)

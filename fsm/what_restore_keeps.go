@@ -162,13 +162,14 @@ func (c TokenChoice) choose(present, saved store.Tokens) (store.Tokens, error) {
 	onlySnapshotHasTokens := present.Len() == 0 && saved.Len() > 0
 	switch {
 	case c == NoTokenChoice && onlySnapshotHasTokens:
-		const format = "%w: this cluster has no tokens, but the snapshot contains %d; set the tokens parameter " +
-			"to 'restore' to import them (they may have been revoked since the snapshot was taken), " +
-			"or to 'keep' to skip them; nothing was changed"
+		const format = "%w: this cluster has no tokens, but the snapshot contains %d; nothing was changed. " +
+			"Set the tokens parameter to 'restore' to import them, " +
+			"or to 'keep' to leave the cluster without tokens. " +
+			"The snapshot may include tokens that were later revoked"
 		return present, fmt.Errorf(format, fault.ErrConflict, saved.Len())
 	case c == RestoreTokens && present.Len() > 0:
-		const format = "%w: a restore cannot replace this cluster's %d existing tokens; " +
-			"revoke them first, or restore without the snapshot's tokens; nothing was changed"
+		const format = "%w: cannot restore tokens because this cluster already has %d; nothing was changed. " +
+			"Revoke the existing tokens first, or restore the snapshot without its tokens"
 		return present, fmt.Errorf(format, fault.ErrConflict, present.Len())
 	case c == RestoreTokens:
 		return saved, nil

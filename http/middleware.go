@@ -179,7 +179,7 @@ func tooLarge(limit int64) error {
 func (h *handler) checkSender(r *nethttp.Request) error {
 	if r.Header[api.HeaderCheck] != nil {
 		return api.NewProblem(api.CodeForbidden,
-			"the Muster API rejects requests from health checks; use a tcp check instead")
+			"HTTP health checks cannot target the Muster API; use a tcp check instead")
 	}
 	err := allowedhost.Check(r, h.config.AllowedHosts)
 	if err != nil && !strings.EqualFold(r.Host, h.config.Advertised) {

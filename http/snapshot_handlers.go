@@ -159,8 +159,8 @@ func (u *upload) explain(err error) error {
 	case u.isStopping():
 		return node.ErrShuttingDown
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return fmt.Errorf("%w (limit=slow_client): upload stalled after %d bytes: "+
-			"received less than %d KiB in the last %s; nothing was changed",
+		return fmt.Errorf("%w (limit=slow_client): upload stalled after %d bytes "+
+			"(less than %d KiB received in %s); nothing was changed",
 			fault.ErrTimeout, u.bytes, pieceSize>>10, requestTimeout)
 	default:
 		return invalid("body", "read failed after %d bytes: %v; nothing was changed", u.bytes, err)

@@ -488,7 +488,7 @@ func TestRestoreAndTokens(t *testing.T) {
 	f := newFixture(t, secure())
 	present := f.token("present", operator)
 	f.call("PUT", api.PathSnapshot+"?tokens=restore", snapshot, present.header).
-		wantProblem(api.CodeConflict, "cannot replace")
+		wantProblem(api.CodeConflict, "cannot restore tokens")
 	f.call("PUT", api.PathSnapshot, snapshot, present.header).wantStatus(200)
 	f.get(api.PathMe, present.header).wantStatus(200)
 	f.get(api.PathMe, saved.header).wantProblem(api.CodeUnauthorized)

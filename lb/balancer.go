@@ -117,7 +117,7 @@ type Event struct {
 	Service  string
 	Instance string        // instance ID
 	Reason   string        // suitable for logs and metric labels
-	For      time.Duration // how long the change lasts; 0 if unknown
+	For      time.Duration // how long the new state will last; 0 if unknown
 	Cause    error         // the failure that ejected the instance or opened its breaker; nil if unknown
 }
 
@@ -162,12 +162,12 @@ type Query struct {
 	// load when it places a new stream, but ignores them when it places other calls.
 	Stream bool
 
-	// Dial marks a call that opens a long-lived connection, such as a TCP connection to a database.
-	// It has no effect unless Stream is also set.
+	// Dial marks a stream that is a raw connection, such as a TCP connection to a database. It has
+	// no effect unless Stream is also set.
 	//
-	// Dial changes how a half-open circuit breaker judges the call. Normally, a stream counts as a
-	// success once it has stayed open for [MinResponseWait]. With Dial set, the breaker instead
-	// waits for the caller to report the outcome with [Call.ResponseStarted] or [Call.Done].
+	// A half-open circuit breaker normally counts a stream as a success once it has stayed open for
+	// [MinResponseWait]. If Dial is set, the breaker instead waits for [Call.ResponseStarted] or
+	// [Call.Done] to report the outcome.
 	Dial bool
 
 	// Header holds the request headers. It may be nil. The balancer reads the headers only if the
@@ -274,7 +274,7 @@ func (c *candidates) noCandidate(rejection error) error {
 		err := fmt.Errorf("no instance of service %q is accepting calls: %w", service, rejection)
 		return AddCacheError(err, source, service)
 	case c.ejected > 0:
-		return fmt.Errorf("%w: service %q (not counting %d ejected)", ErrAllTried, service, c.ejected)
+		return fmt.Errorf("%w: service %q (ejected instances skipped: %d)", ErrAllTried, service, c.ejected)
 	default:
 		return fmt.Errorf("%w: service %q", ErrAllTried, service)
 	}

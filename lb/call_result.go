@@ -14,9 +14,10 @@ type Result int8
 
 // These are the possible results of a call.
 //
-// A timeout ([TimedOut] or [Expired]) normally counts as a [Failure]. If a non-streaming call times
-// out while the instance is still responding to other calls, the timeout counts as a [ServerError]
-// instead.
+// A timeout ([TimedOut] or [Expired]) normally counts as a [Failure], which can open the instance's
+// circuit breaker. If a non-streaming call times out while the instance is still responding to
+// other calls, the timeout counts as a [ServerError] instead. That reduces the instance's traffic,
+// but does not open its breaker.
 const (
 	// ByError, the zero value, tells the balancer to derive the result from [Outcome.Err]. A nil
 	// error is a success. Other errors are classified by [breaker.Classify], unless the
@@ -46,8 +47,8 @@ const (
 // isResponse reports whether only an instance that responds can cause the result.
 func (r Result) isResponse() bool { return r == Success || r == ServerError || r == Rejected }
 
-// MinResponseWait is the minimum time that an instance is given to respond. If the caller's
-// deadline expires sooner, the balancer does not count the timeout against the instance.
+// MinResponseWait is how long a call must have waited before an expired deadline counts against the
+// instance. If the caller's deadline expires sooner, the result is [Neutral].
 //
 // MinResponseWait is also how long a stream must stay open for a half-open circuit breaker to count
 // it as a success.
@@ -59,12 +60,14 @@ const minConnectTime = 250 * time.Millisecond
 
 // Outcome describes the result of a call.
 type Outcome struct {
-	Err    error // the call's error; reported as the cause if it opens the circuit breaker
+	Err    error // the call's error; becomes Event.Cause if this call opens the circuit breaker
 	Result Result
 
 	// NoConnection indicates that the caller could not connect to the instance. There is no need to
-	// set it if Err comes from a [net.Dialer]. If the balancer has kept the instance in rotation
-	// despite an expired lease, a single failed connection takes it out.
+	// set it if Err comes from a [net.Dialer].
+	//
+	// The balancer uses it to detect instances that are down. In particular, an instance that was
+	// kept in rotation after its lease expired is removed the first time a connection to it fails.
 	NoConnection bool
 }
 
@@ -130,8 +133,8 @@ func (c *Call) Policy() *registry.Policy { return c.policy }
 func (c *Call) Pinned() bool { return c.pinned }
 
 // OnCanary reports whether the traffic split sent the call to the canary version of a rollout. It
-// returns false if the canary was the only version available, or if the request explicitly asked
-// for that version (see [Call.Pinned]).
+// returns false if the call reached the canary for another reason: no other version was available,
+// or the request asked for that version (see [Call.Pinned]).
 func (c *Call) OnCanary() bool { return c.onCanary }
 
 // Connected records that the connection for the call has been established. Response latency is
@@ -169,9 +172,10 @@ func (c *Call) ResponseStarted(o Outcome) {
 // If you have already called [Call.ResponseStarted], pass the outcome of reading the rest of the
 // response, such as the body. A failure at that stage counts as a [ServerError].
 //
-// If an instance fails to finish two responses, the balancer counts its later responses as server
-// errors, even if they start successfully, until the instance completes one. A response counts as
-// unfinished if it ends with [TimedOut] or fails within [MinResponseWait] of the start of the call.
+// A response is considered broken if it ends with [TimedOut], or if it fails within
+// [MinResponseWait] of the start of the call. After two broken responses, the balancer no longer
+// trusts a successful start: it counts each response from that instance as a server error until one
+// completes successfully.
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return

@@ -25,9 +25,9 @@
 //     only if it has no healthy instance that accepts connections.
 //   - Long-running calls, such as uploads and long polls, do not divert traffic from an instance
 //     that is still responding.
-//   - Circuit breakers reject the first try of a call only if connections to all instances are
-//     timing out. Even then, each instance still receives one call at a time, so that the balancer
-//     can detect recovery.
+//   - Open circuit breakers do not cause the first try of a call to be rejected, unless connections
+//     to all instances are timing out. In that case, the balancer lets one call at a time through
+//     to each instance to detect recovery.
 //   - The balancer releases its state for a service that is no longer being called.
 //
 // This package does not send or retry calls itself. The client/mesh and client/grpcresolver

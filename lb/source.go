@@ -27,12 +27,12 @@ type Source interface {
 	// next one.
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 
-	// DelayAcknowledgement gives the caller time to finish in-flight calls to an instance that is
-	// shutting down.
+	// DelayAcknowledgement postpones acknowledging the current snapshot until the returned function
+	// is called, so that in-flight calls to a draining instance can finish. Call it inside a Watch
+	// loop.
 	//
-	// Before it stops, a draining instance waits for watchers to acknowledge its removal. Normally,
-	// a Watch loop acknowledges a snapshot by asking for the next one. Calling DelayAcknowledgement
-	// inside the loop postpones the acknowledgement until the returned function is called.
+	// A draining instance does not stop until watchers have acknowledged the snapshot that removes
+	// it. By default, a Watch loop acknowledges a snapshot by asking for the next one.
 	DelayAcknowledgement(service string) (acknowledge func())
 
 	// CacheError returns an error that explains why the cached instances of a service may be stale,

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrRefused means that the access rules of a service do not allow the caller.
-var ErrRefused = errors.New("access refused")
+var ErrRefused = errors.New("access denied")
 
 // ErrOtherIdentity means that the address of an instance belongs to another service.
 var ErrOtherIdentity = errors.New("instance presented the identity of a different service")

@@ -132,7 +132,7 @@ func (id *Identity) noCertificateError(s *State) error {
 }
 
 func (id *Identity) noCertificate(cause error) error {
-	return fmt.Errorf("identity %s has %w: %w", id.name, ErrNoCertificate, cause)
+	return fmt.Errorf("identity %s: %w: %w", id.name, ErrNoCertificate, cause)
 }
 
 // verify returns the peer that has sent the certificates of a handshake. If the peer's CA is

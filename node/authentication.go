@@ -87,8 +87,8 @@ func (n *Node) findToken(ctx context.Context, id string, hash auth.Hash) (*auth.
 	case !caughtUpOnce:
 		return nil, n.notCaughtUp()
 	case errors.Is(n.log.FollowError(), fault.ErrNoLeader):
-		return nil, fmt.Errorf("%w; note that this node has no leader and may not know about recently created tokens",
-			errUnknownToken)
+		return nil, fmt.Errorf("%w; this node is not connected to a leader, "+
+			"so it might not know about recently created tokens", errUnknownToken)
 	default:
 		return nil, fmt.Errorf("this node does not recognize the token and could not "+
 			"catch up with the leader to check for new tokens: %w", err)

@@ -120,7 +120,7 @@ func (l *limits) metrics() []prometheus.Collector {
 	}
 	for _, memory := range []*quota.Memory{l.requests.memory, l.heartbeats.memory, l.headers, l.watches} {
 		metrics = append(metrics, metric.Refusals(memory.Name, memory.Refusals),
-			metric.Gauge("muster_client_memory_bytes", "Bytes of memory reserved by clients on this node.",
+			metric.Gauge("muster_client_memory_bytes", "Bytes of memory that this node has reserved for clients.",
 				prometheus.Labels{"limit": memory.Name}, func() float64 { return float64(memory.Used()) }))
 	}
 	return metrics

@@ -21,8 +21,8 @@ func (v View) authorizeUnnamedService(permission auth.Permission, service string
 	if service == registry.HostService || v.mayRead(service) {
 		return v.node.authorize(v.caller, permission, service)
 	}
-	detail := fmt.Sprintf("this ID or host is in use by another service (missing permission: %s on that service); "+
-		"choose a different ID or host name", permission)
+	detail := fmt.Sprintf("this ID or host is in use by another service; choose a different ID or host name "+
+		"(missing permission: %s on the other service)", permission)
 	return v.node.refuse(v.caller, api.NewProblem(api.CodeForbidden, detail))
 }
 

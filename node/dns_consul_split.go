@@ -33,7 +33,7 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 func versionExclusionReason(policy *registry.Policy, rank versionrank.Rank) string {
 	switch {
 	case rank == versionrank.Capped:
-		return "this version is a canary whose traffic is capped during the first step of a rollout; " +
+		return "this version is a canary in the first step of a rollout, so its traffic is capped; " +
 			"see 'muster rollout status'"
 	case len(policy.Split) == 0:
 		return "this version was rolled back; see 'muster rollout status'"

@@ -171,7 +171,7 @@ func validateHeartbeat(h api.Heartbeat) error {
 	case !registry.ValidName(h.ID):
 		return invalid("id", "%q is not a valid name", h.ID)
 	case len(h.Digest) > api.MaxDigest:
-		return invalid("digest", "must be at most %d characters; use the value of the %s header",
+		return invalid("digest", "must be at most %d characters; use the %s header from the registration response",
 			api.MaxDigest, api.HeaderDigest)
 	}
 	return registry.ValidateRegistrationID(h.RegistrationID)

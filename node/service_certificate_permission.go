@@ -18,7 +18,7 @@ func (n *Node) IssueCertificate(
 ) (issued auth.IssuedCertificate, err error) {
 	if n.config.Access == nil || n.config.Access.SignService == nil {
 		return issued, fmt.Errorf("%w: service identities require a cluster with TLS enabled; "+
-			"start the nodes with the tls-dir setting, or see 'muster help dev' for a local test cluster",
+			"configure tls-dir on every node, or see 'muster help dev' for a local test cluster",
 			fault.ErrConflict)
 	}
 	if age, known := n.log.Age(); !known || age > maxTokenAge {

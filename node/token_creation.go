@@ -24,7 +24,7 @@ func (n *Node) CreateToken(ctx context.Context, caller Caller, r api.CreateToken
 	}
 	if n.config.Access == nil {
 		// An attacker could create a token now, and use it after TLS and tokens are enabled.
-		err := fmt.Errorf("%w: tokens require a cluster with TLS enabled; start the nodes with the tls-dir setting",
+		err := fmt.Errorf("%w: tokens require a cluster with TLS enabled; configure tls-dir on every node",
 			fault.ErrConflict)
 		return api.CreatedToken{}, err
 	}

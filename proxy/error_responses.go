@@ -24,7 +24,7 @@ var (
 	errNoService   = errors.New("request does not specify a service")
 	errLoop        = errors.New("too many proxy hops")
 	errOwnAddress  = errors.New("destination is the proxy's own address")
-	errProhibited  = errors.New("destination is blocked on a proxy that serves remote clients")
+	errProhibited  = errors.New("destination is not allowed because this proxy serves remote clients")
 	errUnsupported = errors.New("unsupported request")
 	errRequestBody = errors.New("failed to read request body")
 )

@@ -59,8 +59,9 @@ func (g *addressGuard) refresh(ctx context.Context) time.Duration {
 	defer g.mu.Unlock()
 	switch {
 	case err != nil:
-		g.loopbackErr = fmt.Errorf("%w: loopback addresses are allowed only if the cluster listens on loopback; "+
-			"failed to check the cluster's address: %w", errProhibited, err)
+		g.loopbackErr = fmt.Errorf("%w: instance has a loopback address, "+
+			"which is allowed only if the cluster is known to listen on loopback "+
+			"(failed to check the cluster's address: %w)", errProhibited, err)
 	case nodesAreOnLoopback:
 		g.loopbackErr = nil
 	default:

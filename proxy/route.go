@@ -73,7 +73,7 @@ func (p *Proxy) destination(ctx context.Context, r *http.Request) (service strin
 		hops += strings.Count(via, " "+proxyName)
 	}
 	if hops > maxHops {
-		return "", fmt.Errorf("%w: an instance of %q may be registered with the address of a proxy", errLoop, host)
+		return "", fmt.Errorf("%w: check whether an instance of %q is registered with a proxy's address", errLoop, host)
 	}
 	service, isService := hostname.Service(host)
 	if !isService {
@@ -98,8 +98,8 @@ func checkOtherHost(r *http.Request, host string) error {
 			errNoService, host)
 	case !hasHostInRequestLine:
 		return fmt.Errorf("%w: %q is an external host; "+
-			"for outbound traffic, set http_proxy; "+
-			"for inbound traffic, use an ingress port", errNoService, host)
+			"to call it through this proxy, set http_proxy in the calling application's environment; "+
+			"to route incoming traffic to a service, use an ingress port", errNoService, host)
 	default:
 		return nil
 	}

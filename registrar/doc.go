@@ -12,12 +12,13 @@
 //     no state has to survive a restart. Two loops with the same owner and source can safely run
 //     side by side.
 //  2. An error is never treated as an empty list. The loop writes nothing until it has received its
-//     first list. If the source fails later, the loop keeps sending heartbeats but makes no
-//     changes. The exception is a [StaleError], which comes with a list that the loop applies.
+//     first list. If the source fails later, the loop keeps renewing the leases of its instances
+//     but makes no changes. The exception is a [StaleError]: the source returns an outdated or
+//     incomplete list along with the error, and the loop applies that list.
 //  3. An owner modifies only its own instances.
-//  4. If an application has registered itself, any entry with the same service, address and port is
-//     skipped. Similarly, entries from files and containers take precedence over instances copied
-//     from another registry.
+//  4. If instances have the same service, address and port, the order of precedence is:
+//     self-registered instances, then entries from files and containers, then copies from another
+//     registry. An entry with lower precedence is skipped.
 //  5. Registrations are written before deregistrations, and an unchanged list causes no writes.
 //  6. Stopping the loop does not deregister anything.
 //  7. A typo must not cause an outage. If an edit makes an entry invalid, the error is reported. The

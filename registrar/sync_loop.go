@@ -348,7 +348,7 @@ func (l *Loop) sendHeartbeats(ctx context.Context, owner *Owner) error {
 		if lost > 0 && !l.comparisonIsDue() {
 			l.log.Warn("instances were deregistered or replaced by another client",
 				"owner", owner.Name, "instances", lost,
-				"hint", "if you run a sync process for each of several sources, give each process a unique name")
+				"hint", "if you run multiple sync processes with different sources, give each a unique name")
 			l.compareAfter(0)
 		}
 	}

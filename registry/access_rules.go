@@ -77,9 +77,9 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable returns a copy of instances in which every instance without an mTLS certificate is
-// marked as being in maintenance. Load balancers use it to skip those instances, because a service
-// that enforces access rules can be called only over mTLS.
+// Callable prepares instances for load balancing. A service that enforces access rules can be
+// called only over mTLS, so load balancers must skip instances that have no mTLS certificate.
+// Callable returns a copy of the slice in which those instances are marked as being in maintenance.
 //
 // If a.Enforce is false or a is nil, Callable returns the original slice unchanged.
 func (a *Access) Callable(instances []Instance) []Instance {

@@ -9,9 +9,10 @@ import (
 // Revision holds the index and time of a write to the registry. Applications do not normally need
 // this type. It is exported so that [Registry] and the Muster server can share their update logic.
 //
-// Methods such as [Revision.SetMaintenance] take an instance and return an updated copy, or the
-// original if nothing changed. They never modify the original, and they do not validate their
-// arguments. They advance [Instance.ModifyIndex] only if watchers need to see the change.
+// Its methods, such as [Revision.SetMaintenance], apply a change to an instance as part of that
+// write. They return an updated copy of the instance, or the original if nothing changed. They
+// never modify the original, and they do not validate their arguments. They advance
+// [Instance.ModifyIndex] only if watchers need to see the change.
 type Revision struct {
 	Index uint64
 	Time  Time
@@ -28,9 +29,9 @@ func (r Revision) leaseIndexOf(c *Check) uint64 {
 // ReportHealth applies a health report as described in [Registry.ReportHealth]. It returns
 // [ErrCheckNotFound] if the named check does not exist.
 //
-// If the check argument is not empty, the report updates that check; see [Revision.SetCheckResult].
-// Otherwise, the report applies to the instance as a whole, and [Instance.ReportedBy] records the
-// sender's registration ID, given in the by argument.
+// If check is not empty, the report updates the check with that name; see
+// [Revision.SetCheckResult]. Otherwise, the report applies to the instance as a whole. The last
+// argument is the sender's registration ID, which is then stored in [Instance.ReportedBy].
 func (r Revision) ReportHealth(old *Instance, check string, report Report, by string) (*Instance, error) {
 	if check != "" {
 		return r.SetCheckResult(old, &Check{Name: check, Status: report.Status, Output: report.Output})
@@ -47,9 +48,9 @@ func (r Revision) ReportHealth(old *Instance, check string, report Report, by st
 	return &next, nil
 }
 
-// SetCheckResult updates the result of the check named c.Name. Only the result fields of c, such as
-// Status and Output, are used. If the check has a TTL, any status other than [Unhealthy] restarts
-// the TTL. SetCheckResult returns [ErrCheckNotFound] if the instance has no such check.
+// SetCheckResult copies the result fields of c, such as Status and Output, to the check named
+// c.Name. If the check has a TTL, the TTL restarts unless c.Status is [Unhealthy]. SetCheckResult
+// returns [ErrCheckNotFound] if the instance has no such check.
 func (r Revision) SetCheckResult(old *Instance, c *Check) (*Instance, error) {
 	n := old.checkIndex(c.Name)
 	if n < 0 {
@@ -101,8 +102,9 @@ func (r Revision) SetMaintenance(old *Instance, m Maintenance) *Instance {
 	return &next
 }
 
-// SetExpired returns a copy of old whose lease is marked as expired if expired is true, or
-// restarted if it is false. Watchers are notified only if [Instance.Expired] changes.
+// SetExpired returns a copy of old with its lease updated. If expired is true, the lease is marked
+// as expired; otherwise, a new lease starts. Watchers are notified only if [Instance.Expired]
+// changes.
 //
 // SetExpired returns old itself if the instance has no lease, or if expired is true and the lease
 // has already expired.

@@ -93,7 +93,8 @@ type Check struct {
 	// checks.
 	GRPCService string `json:"grpc_service,omitempty" bexpr:"grpc_service"`
 
-	// The following fields apply only to HTTP and gRPC checks.
+	// TLS makes the check connect over TLS, and TLSSkipVerify disables verification of the
+	// instance's certificate. Both apply only to HTTP and gRPC checks.
 	TLS           bool `json:"tls,omitempty" bexpr:"tls"`
 	TLSSkipVerify bool `json:"tls_skip_verify,omitempty" bexpr:"tls_skip_verify"`
 
@@ -120,9 +121,9 @@ type Check struct {
 	// which the check was created.
 	ChangedAt Time `json:"changed_at,omitempty" bexpr:"-"`
 
-	// LeaseIndex is the log index of the write that last started the check's TTL or DeregisterAfter
-	// timer. The server uses it to ignore timers that were started by earlier writes. LeaseIndex is
-	// zero if neither TTL nor DeregisterAfter is set.
+	// LeaseIndex is the log index at which the check's TTL or DeregisterAfter timer was last
+	// started. The server uses it to ignore stale timers. LeaseIndex is zero if neither TTL nor
+	// DeregisterAfter is set.
 	LeaseIndex uint64 `json:"-" bexpr:"-"`
 
 	Consul *ConsulCheck `json:"-" bexpr:"-"` // nil unless the check was registered through Consul's API
@@ -136,15 +137,17 @@ func (c Check) IsProbe() bool { return c.Type != CheckTTL }
 // Consul's catalog has such checks.
 func (c *Check) isStatic() bool { return c.Type == CheckTTL && c.TTL == 0 }
 
-// AwaitsReport reports whether the check is waiting for a status update from a client and will
-// expire without one. This is the case if the check has a TTL and is not already unhealthy.
+// AwaitsReport reports whether the check's TTL is running. That is the case if the check has a TTL
+// and is not already unhealthy.
 func (c *Check) AwaitsReport() bool { return c.TTL > 0 && c.Status != Unhealthy }
 
-// AwaitsDeregistration reports whether the check's DeregisterAfter timer is running.
+// AwaitsDeregistration reports whether the instance will be deregistered if the check stays
+// unhealthy. That is the case if the check is unhealthy now and DeregisterAfter is set.
 func (c *Check) AwaitsDeregistration() bool { return c.DeregisterAfter > 0 && c.Status == Unhealthy }
 
-// Warns reports whether the check has the status [Warning]. It ignores warnings that point to a
-// network problem, that is, if [Check.Preserved] is set or only some nodes can reach the instance.
+// Warns reports whether the check has the status [Warning] for a reason other than a suspected
+// network problem. A network problem is suspected if [Check.Preserved] is set or if only some nodes
+// can reach the instance.
 func (c *Check) Warns() bool {
 	aboutNetwork := c.Preserved || c.Reason == ReasonPartlyReachable
 	return c.Status == Warning && !aboutNetwork
@@ -155,8 +158,8 @@ func (c *Check) Warns() bool {
 func (c *Check) Explanation() string {
 	switch {
 	case c.Preserved:
-		return c.Output + "; instance kept in rotation " +
-			"because too many instances in the same service and zone are timing out at once"
+		return c.Output + "; instance kept in rotation because a network problem is suspected: " +
+			"many instances in the same service and zone are timing out at once"
 	case c.Reason == ReasonPartlyReachable:
 		return "partly reachable: " + c.Output
 	case c.Reason == ReasonTTLExpired:

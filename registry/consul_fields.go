@@ -42,7 +42,7 @@ type Consul struct {
 	Host          string // an IP address or a lowercase name; Consul calls this the node
 	ID            string // Consul's service ID, which is unique per host
 	Agent         bool   // true if registered through the agent API rather than only the catalog API
-	Address       string // the address as submitted; if empty, the instance uses its host's address
+	Address       string // the service address in the Consul registration; if empty, the host's address is used
 	WarningWeight int    // the weight to use while a check is in the warning state
 	Details       string // JSON-encoded fields that the server returns but does not interpret
 }

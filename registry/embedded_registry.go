@@ -159,8 +159,8 @@ func (r *Registry) ReportHealth(service, id, check string, report Report) error 
 // [Instance.Reported]. The health package runs a default check for instances that define no checks
 // of their own. Errors match [ErrInstanceNotFound] or [ErrInvalid].
 //
-// A status that was set manually with [Registry.ReportHealth] takes precedence over the default
-// check, unless the manual status is healthy and the check fails.
+// A failing default check overrides a healthy status that was set with [Registry.ReportHealth]. In
+// all other cases, the status set with ReportHealth takes precedence.
 func (r *Registry) ReportDefaultCheck(service, id string, result Report) error {
 	service = FoldName(service)
 	result = result.Normalize()

@@ -92,7 +92,7 @@ func TestNoHealthyInstancesNamesReason(t *testing.T) {
 		i.ID = "p1"
 		err := registry.NoHealthyInstances("payments", 3, &i)
 		if !errors.Is(err, registry.ErrNoHealthyInstances) ||
-			!strings.HasSuffix(err.Error(), "(3 registered); e.g. instance "+want) {
+			!strings.HasSuffix(err.Error(), "(3 registered); instance "+want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 	}
@@ -117,7 +117,7 @@ func TestErrorsNameTheirSubject(t *testing.T) {
 	}
 	_, err = reg.Discover("payments")
 	want(err, registry.ErrNoHealthyInstances,
-		`no healthy instances: service "payments" (1 registered); e.g. instance "p1": unknown`)
+		`no healthy instances: service "payments" (1 registered); instance "p1": unknown`)
 	noP2, healthy := `instance not found: "p2" of service "payments"`, registry.Report{Status: registry.Healthy}
 	want(reg.ReportHealth("payments", "p2", "", healthy), registry.ErrInstanceNotFound, noP2)
 	want(reg.SetMaintenance("payments", "p2", registry.Maintenance{}), registry.ErrInstanceNotFound, noP2)

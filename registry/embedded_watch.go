@@ -13,8 +13,8 @@ type Snapshot struct {
 	Service string // the service name, in lowercase
 
 	// Index is the registry index of the most recent change to the service. It never decreases
-	// during a watch. Index is zero if the service has not existed at any point during the watch.
-	// If the service is removed during the watch, Index is at least the index of the removal.
+	// during a watch. Index is zero until the watch first sees the service. Removing the service
+	// also advances Index, at least to the index of that write.
 	Index uint64
 
 	Instances []Instance // all instances regardless of status, sorted by ID
@@ -24,9 +24,9 @@ type Snapshot struct {
 	// not be modified.
 	Policy *Policy
 
-	// Next fires when the service changes after this snapshot was taken. It lets a load balancer
-	// detect a stale snapshot without waiting for the watch to deliver a new one. Next is set only
-	// in snapshots from lb.Local, the load balancer's in-process source.
+	// Next signals that this snapshot is stale: Next.Done() is closed as soon as the service
+	// changes. A load balancer can thus notice a change before the watch delivers the next
+	// snapshot. Next is set only in snapshots from lb.Local, the load balancer's in-process source.
 	Next *Change `json:"-"`
 }
 

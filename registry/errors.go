@@ -40,11 +40,12 @@ func serviceNotFound(name string) error {
 }
 
 // NoHealthyInstances returns an error that wraps [ErrNoHealthyInstances]. The message includes the
-// service name and the number of registered instances. To help with debugging, it also describes
-// what is wrong with the given example instance, which must not be nil.
+// service name and the number of registered instances. To help with debugging, it also says why one
+// of those instances is unavailable. The caller passes that instance as example, which must not be
+// nil.
 func NoHealthyInstances(service string, instances int, example *Instance) error {
 	const maxProblemBytes = 256
-	return fmt.Errorf("%w: service %q (%d registered); e.g. instance %q: %s",
+	return fmt.Errorf("%w: service %q (%d registered); instance %q: %s",
 		ErrNoHealthyInstances, service, instances, example.ID, truncate(example.Problem(), maxProblemBytes))
 }
 

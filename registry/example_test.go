@@ -76,7 +76,7 @@ func ExampleRegistry_ReportHealth() {
 		fmt.Println(len(instances), err)
 	}
 	// Output:
-	// 0 no healthy instances: service "payments" (1 registered); e.g. instance "p1": reported unhealthy: "db is down"
+	// 0 no healthy instances: service "payments" (1 registered); instance "p1": reported unhealthy: "db is down"
 	// 1 <nil>
 }
 

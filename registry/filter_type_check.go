@@ -77,7 +77,7 @@ func (s filterScope) checkMatch(e *grammar.MatchExpression) error {
 		}
 		canonical := map[string]string{"address": canonicalAddress(e.Value.Raw), "service": FoldName(e.Value.Raw)}
 		if stored, ok := canonical[strings.Join(e.Selector.Path, ".")]; ok && stored != e.Value.Raw {
-			return fmt.Errorf("%s %q is stored as %q; use the stored form in the filter",
+			return fmt.Errorf("%s values are normalized, so %q is stored as %q; use that spelling in the filter",
 				e.Selector, e.Value.Raw, stored)
 		}
 	case grammar.MatchIn, grammar.MatchNotIn, grammar.MatchContains, grammar.MatchNotContains:

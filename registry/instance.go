@@ -39,8 +39,8 @@ type Instance struct {
 	Lease    *Lease            `json:"lease,omitempty" bexpr:"lease"`
 	Checks   []Check           `json:"checks,omitempty" bexpr:"checks"`
 
-	// Identity reports whether the instance serves mTLS on its port, using a certificate issued for
-	// its service. The Go SDK sets this field when it registers a listener.
+	// Identity is true if the instance accepts mTLS connections on its port, using its service's
+	// certificate. The Go SDK sets this field when it registers a listener.
 	Identity bool `json:"identity,omitempty" bexpr:"identity"`
 
 	// DisplayName is the service name as originally registered. It is set only if that name
@@ -72,12 +72,12 @@ type Instance struct {
 	// counts as a change. For a new instance, StatusSince is the creation time.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
 
-	// The registry numbers its writes with an increasing index. These fields refer to such writes:
+	// Each write to the registry has an increasing index:
 	//
 	//   - CreateIndex is the index of the instance's first registration.
 	//   - ModifyIndex is the index of the last change that was visible to watchers.
-	//   - Incarnation is the index of the most recent registration. It does not change if the same
-	//     process repeats an identical registration before its lease expires.
+	//   - Incarnation is the index of the most recent registration, except that an identical
+	//     registration by the same process does not count while the lease is still valid.
 	CreateIndex uint64 `json:"create_index" bexpr:"create_index"`
 	ModifyIndex uint64 `json:"modify_index" bexpr:"modify_index"`
 	Incarnation uint64 `json:"incarnation" bexpr:"incarnation"`
@@ -93,9 +93,9 @@ type Instance struct {
 
 	// MaintenanceBy identifies the client that put the instance into maintenance.
 	//
-	// The server remembers the maintenance state of deregistered instances, up to a memory limit.
-	// When it reaches the limit, it uses this field to evict entries of the client that uses the
-	// most memory.
+	// The server retains an instance's maintenance state after the instance is deregistered. If
+	// these records outgrow their memory limit, the server uses MaintenanceBy to find the client
+	// whose records take up the most space, and evicts from those.
 	MaintenanceBy string `json:"-" bexpr:"-"`
 
 	// Superseded lists this instance's previous registration IDs, newest first. At most four are

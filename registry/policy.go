@@ -52,7 +52,8 @@ type Policy struct {
 	// you update a policy, nil keeps the current rules, and an empty Access removes them.
 	Access *Access `json:"access,omitempty"`
 
-	// The following fields are set by the registry. Values sent by a client are ignored.
+	// ModifyIndex is the index of the last change to the policy. The registry sets ModifyIndex,
+	// SplitSince and Rollouts, and ignores any values that a client sends for them.
 	ModifyIndex uint64   `json:"modify_index,omitempty"`
 	SplitSince  Time     `json:"split_since,omitempty"` // when Split last changed; zero if there is no split
 	Rollouts    Rollouts `json:"rollouts,omitempty"`    // empty unless AutoRollout is enabled
@@ -67,7 +68,7 @@ func (p *Policy) RolloutDuration() time.Duration {
 	return time.Duration(*p.AutoRollout)
 }
 
-// KnownRollouts returns p.Rollouts, or nil if p is nil.
+// KnownRollouts is a nil-safe accessor for p.Rollouts. It returns all rollouts, or nil if p is nil.
 func (p *Policy) KnownRollouts() Rollouts {
 	if p == nil {
 		return nil
@@ -157,7 +158,7 @@ func (s Split) UnlistedShare() float64 {
 	return hundredths / 100
 }
 
-// Lists reports whether the split contains the given version, even with a share of zero.
+// Lists reports whether version has an entry in the split. An entry with a share of zero counts.
 func (s Split) Lists(version string) bool {
 	_, listed := s[version]
 	return listed

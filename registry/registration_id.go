@@ -52,7 +52,7 @@ func (i *Instance) setRegistrationIDs(old *Instance) error {
 }
 
 func superseded(i *Instance) error {
-	return fmt.Errorf("%w: instance %q of service %q is now at address %s, port %d; "+
+	return fmt.Errorf("%w: that process took over instance %q of service %q (address %s, port %d); "+
 		"processes that run concurrently must use different instance IDs",
 		ErrSuperseded, i.ID, i.Service, i.Address, i.Port)
 }

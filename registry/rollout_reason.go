@@ -22,7 +22,7 @@ type RolloutStats struct {
 	Calls        uint64 `json:"calls"`
 	Successful   uint64 `json:"successful"`    // calls with a status below 400
 	Failed       uint64 `json:"failed"`        // calls with a 5xx or 429 status, or with no response
-	Stalled      uint64 `json:"stalled"`       // calls with no response headers within 15 s, regardless of outcome
+	Stalled      uint64 `json:"stalled"`       // calls that waited over 15s for headers, even if they then succeeded
 	ClientErrors uint64 `json:"client_errors"` // calls with a 4xx status other than 429
 
 	// Crashes counts how often instances crashed or became unhealthy. Multiple failures within the
@@ -100,13 +100,13 @@ const (
 )
 
 // VerdictSuperseded means that the rollout ended early because the rollout of another version
-// began. The old canary is normally rolled back.
+// began. The old canary is then either rolled back or accepted.
 //
-// However, rolling back a canary that already serves most of the traffic could overload the
-// baseline. The canary is therefore accepted, with the state [RolloutSkipped], if both of the
-// following are true:
+// Rolling back is the default, but it could overload the baseline if the canary already serves most
+// of the traffic. The canary is therefore accepted without finishing its evaluation (state
+// [RolloutSkipped]) if both of the following are true:
 //
-//   - The canary's traffic is no longer limited by [Rollout.Cap].
+//   - The rollout is past its first step, in which [Rollout.Cap] limits the canary's traffic.
 //   - There are more healthy canary instances than running baseline instances. An instance counts
 //     as running unless its lease has expired.
 const VerdictSuperseded RolloutReasonCode = "superseded"

@@ -106,7 +106,7 @@ func validateHTTPName(field, name string) error {
 		return invalid(field, "%.128q is not a valid HTTP header or cookie name", name)
 	}
 	if strings.EqualFold(name, "Host") && field != "sticky.cookie" {
-		return invalid(field, "cannot be the Host header, which identifies the service")
+		return invalid(field, "must not be the Host header, because that header selects the service")
 	}
 	return validateLength(field, name, maxHeaderNameBytes)
 }

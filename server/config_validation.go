@@ -92,8 +92,9 @@ func (c Config) validateNodeAddress(a nodeAddress) error {
 	}
 	if a.advertised == "" {
 		if allInterfaces(a.bound) {
-			return fmt.Errorf("%s %s listens on all interfaces: set %s to the address that other nodes should use",
-				c.nameOf(a.boundField), a.bound, c.nameOf(a.advertisedField))
+			return fmt.Errorf("cannot advertise wildcard address %s (%s); "+
+				"set %s to the address that other nodes should use",
+				a.bound, c.nameOf(a.boundField), c.nameOf(a.advertisedField))
 		}
 		return nil
 	}

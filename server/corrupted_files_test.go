@@ -405,7 +405,7 @@ func (n *testNode) startCorrupted(c testutil.Corruption, check func() error) (re
 		return "refused"
 	}
 	log := n.log.String()[logged:]
-	for _, text := range []string{"is corrupted", "is missing"} {
+	for _, text := range []string{"corrupted", "is missing"} {
 		if strings.Contains(log, text) {
 			return "repaired"
 		}

@@ -36,7 +36,7 @@ func (s *Server) registerMetrics() error {
 		metric.Gauge("muster_disk_free_bytes", "Free space on the data directory's file system, in bytes.", nil,
 			func() float64 { return float64(s.disk.Latest().Free) }),
 		metric.Gauge("muster_disk_reserve_bytes",
-			"Free disk space threshold, in bytes. This node rejects writes when less space is free.", nil,
+			"Minimum free disk space that this node requires to accept writes, in bytes.", nil,
 			func() float64 { return float64(s.disk.Latest().Reserve) }),
 		metric.Gauge("muster_disk_low",
 			"Whether this node is rejecting writes because its disk is nearly full (1) or not (0).", nil,
@@ -69,8 +69,8 @@ func (s *Server) registerMetrics() error {
 			"Number of health check failures that this node asked other nodes to confirm.", nil,
 			s.checker.Confirmations),
 		metric.Gauge("muster_check_isolated",
-			"Whether this node appears to be isolated (1) or not (0), "+
-				"meaning that several instances are reachable from other nodes but not from this one.", nil,
+			"Whether this node appears to be isolated (1) or not (0). "+
+				"A node is isolated if it cannot reach several instances that other nodes can reach.", nil,
 			func() float64 { return metric.Bool(s.checker.Isolated()) }),
 		metric.Counter("muster_check_status_changes_total",
 			"Number of health check status changes that this node committed while it was the leader.", nil,

@@ -25,7 +25,7 @@ func (c Config) validateAccess() error {
 	case c.TLSDir != "":
 		return c.Public.Validate(public)
 	case len(c.Public) > 0:
-		return fmt.Errorf("%s requires %s: without TLS, every service is already public", public, tlsDir)
+		return fmt.Errorf("%s has no effect without %s: all services are public when TLS is disabled", public, tlsDir)
 	case c.Insecure:
 		return nil
 	}

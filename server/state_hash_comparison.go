@@ -127,7 +127,7 @@ func (c *stateChecker) report(check *stateCheck) {
 	switch {
 	case disagreeing > 0 && before == 0:
 		log.Error("state hash mismatch between nodes",
-			"hint", "this node will shut down only if a majority of voters agree on a hash other than its own")
+			"hint", "this node keeps running unless a majority of voters agree on a different hash")
 	case disagreeing == 0 && before > 0:
 		log.Info("state hashes match again on all reachable nodes")
 	}

@@ -31,9 +31,9 @@ func TestNodeIsSecureOrOnLoopbackOrInsecure(t *testing.T) {
 		"PeerAddr :1 is not a loopback": func(c *Config) {
 			c.PeerAddr, c.AdvertisePeer = ":1", "127.0.0.1:1"
 		},
-		"GossipAddr n1:1 is not a loopback": func(c *Config) { c.GossipAddr = "n1:1" },
-		"TLSDir and Insecure":               func(c *Config) { c.TLSDir, c.Insecure = "tls", true },
-		"Public requires TLSDir":            func(c *Config) { c.Public = auth.Patterns{"web"} },
+		"GossipAddr n1:1 is not a loopback":   func(c *Config) { c.GossipAddr = "n1:1" },
+		"TLSDir and Insecure":                 func(c *Config) { c.TLSDir, c.Insecure = "tls", true },
+		"Public has no effect without TLSDir": func(c *Config) { c.Public = auth.Patterns{"web"} },
 		`"a b"`: func(c *Config) {
 			c.TLSDir, c.Public = "tls", auth.Patterns{"a b"}
 		},

@@ -159,14 +159,14 @@ func (l *Loader) Add(kind byte, key, value []byte) error {
 
 	inOrder := n > l.table || (n == l.table && bytes.Compare(key, l.key) > 0)
 	if !inOrder {
-		return fmt.Errorf("records are out of order: %q in table %s follows %q in table %s",
+		return fmt.Errorf("records are out of order: %q in table %q follows %q in table %q",
 			key, tables[n].Name, l.key, tables[l.table].Name)
 	}
 	l.table = n
 	l.key = append(l.key[:0], key...)
 
 	if err := tables[n].load(l, key, value); err != nil {
-		return fmt.Errorf("table %s: %w", tables[n].Name, err)
+		return fmt.Errorf("table %q: %w", tables[n].Name, err)
 	}
 	return nil
 }

@@ -104,9 +104,11 @@ func (t Tokens) Load(key, value []byte) (Tokens, error) {
 	if err := token.Validate(); err != nil {
 		return t, err
 	}
-	if token.ID() != string(key) || t.Len() == MaxTokens {
-		return t, fmt.Errorf("%w: token %q is stored under the wrong key, or there are too many tokens",
-			codec.ErrCorrupt, key)
+	if token.ID() != string(key) {
+		return t, fmt.Errorf("%w: token %q is stored under the wrong key", codec.ErrCorrupt, key)
+	}
+	if t.Len() == MaxTokens {
+		return t, fmt.Errorf("%w: too many tokens (limit: %d)", codec.ErrCorrupt, MaxTokens)
 	}
 
 	// Add would copy the list for each record. Appending keeps the order, because the records are

@@ -104,11 +104,13 @@ func ValidateListener(r *api.ListenerReport) error {
 func validateCaller(c api.SeenCaller) *registry.InvalidError {
 	onlyName := c.Address == "" && registry.ValidateIdentity("", c.Name) == nil
 	onlyAddress := c.Name == "" && isIPWithoutZone(c.Address)
-	validAge := c.Age >= 0 && time.Duration(c.Age) <= api.CallerRetention
-	if validAge && (onlyName || onlyAddress) {
-		return nil
+	if !onlyName && !onlyAddress {
+		return invalid("", "must have either a valid name or a valid IP address, but not both")
 	}
-	return invalid("", "must have either a name or an IP address, and an age of at most %s", api.CallerRetention)
+	if c.Age < 0 || time.Duration(c.Age) > api.CallerRetention {
+		return invalid("", "age must be between 0 and %s", api.CallerRetention)
+	}
+	return nil
 }
 
 func isIPWithoutZone(address string) bool {

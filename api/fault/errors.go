@@ -20,7 +20,7 @@ var (
 
 	// ErrIndexNotReached means that the node did not reach the index that the client asked for in
 	// time.
-	ErrIndexNotReached = errors.New("index not reached")
+	ErrIndexNotReached = errors.New("node has not caught up to the requested index")
 
 	ErrConflict     = errors.New("conflict")
 	ErrNodeNotFound = errors.New("node not found")
@@ -28,7 +28,7 @@ var (
 
 	// ErrNodeTooOld means that a write needs a command version which a node of the cluster does not
 	// support.
-	ErrNodeTooOld = errors.New("node too old")
+	ErrNodeTooOld = errors.New("node version is too old")
 
 	// ErrOutcomeUnknown matches the errors that were marked with [Unknown].
 	ErrOutcomeUnknown = errors.New("the write may or may not have been applied")

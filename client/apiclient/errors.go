@@ -89,7 +89,7 @@ func errorOfCall(failedTries []FailedTry) error {
 }
 
 // ErrTooLarge matches a [*TooLargeError].
-var ErrTooLarge = errors.New("too large for the client")
+var ErrTooLarge = errors.New("client's size limit exceeded")
 
 // TooLargeError means that an event or a response exceeds the limit of the client.
 type TooLargeError struct {
@@ -110,10 +110,10 @@ func newTooLargeError(data []byte, limit int) error {
 
 func (e *TooLargeError) Error() string {
 	if e.Service == "" {
-		return fmt.Sprintf("response is %v (over %d MiB)", ErrTooLarge, e.Limit>>20)
+		return fmt.Sprintf("%v: response is too large (over %d MiB)", ErrTooLarge, e.Limit>>20)
 	}
-	return fmt.Sprintf("service %q is %v (over %d MiB); reduce the number of instances or their metadata",
-		e.Service, ErrTooLarge, e.Limit>>20)
+	return fmt.Sprintf("%v: service %q is too large (over %d MiB); reduce the number of instances or their metadata",
+		ErrTooLarge, e.Service, e.Limit>>20)
 }
 
 // Unwrap returns [ErrTooLarge].

@@ -316,8 +316,8 @@ func readError(ctx context.Context, node *url.URL, call request, response *http.
 		problem.Outcome = api.NotApplied
 		return problem
 	case http.StatusBadGateway, http.StatusGatewayTimeout:
-		return fmt.Errorf("proxy at %s received no response from an upstream node (HTTP %d); "+
-			"check the nodes and the proxy's timeout: %w",
+		return fmt.Errorf("proxy at %s received no response from an upstream node (HTTP %d): %w; "+
+			"check the nodes and the proxy's timeout",
 			node, response.StatusCode, problem)
 	}
 	return fmt.Errorf("unexpected response from %s (HTTP %d; is it a Muster node?): %w",

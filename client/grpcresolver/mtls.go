@@ -69,7 +69,7 @@ func (r *serviceResolver) connectable(instances []registry.Instance) ([]registry
 	}
 	plain := slices.DeleteFunc(instances, hasIdentity)
 	if len(plain) == 0 {
-		return nil, fmt.Errorf("identity %s has %w: %w", id.Name(), mtls.ErrNoCertificate, state.Err)
+		return nil, fmt.Errorf("identity %s: %w: %w", id.Name(), mtls.ErrNoCertificate, state.Err)
 	}
 	return plain, nil
 }

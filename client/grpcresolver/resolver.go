@@ -115,13 +115,13 @@ func (b *builder) explainDeadline(
 }
 
 // New returns a resolver builder for use with [google.golang.org/grpc.WithResolvers]. If an option
-// is invalid, the error matches [lb.ErrInvalid]. The source must stay open until all connections
-// that use it are closed.
+// is invalid, the error matches [lb.ErrInvalid]. Do not close source while any gRPC connection is
+// still using the resolver.
 //
 // Connections to instances ignore HTTPS_PROXY.
 //
-// Combining New with [grpc.WithDisableServiceConfig] makes all calls fail. If you need that option,
-// use [DialOptions] instead.
+// The resolver relies on a gRPC service config, so all calls fail if
+// [grpc.WithDisableServiceConfig] is set. If you need that option, use [DialOptions] instead.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: lb.Strategies()[0]}
 	o.counter = source.CallCounter()

@@ -15,7 +15,7 @@ import (
 // calls, plus one retry per second. For example, a window with 100 calls allows 20 + 10 = 30
 // retries.
 type Budget struct {
-	Share float64 // retries allowed per call; defaults to 0.2, and a negative value means 0
+	Share float64 // allowed ratio of retries to calls; defaults to 0.2, and a negative value means 0
 	Floor float64 // additional retries allowed per second; defaults to 1, and a negative value means 0
 }
 

@@ -19,7 +19,7 @@ const (
 // never is an infinite delay.
 const never = time.Duration(1<<63 - 1)
 
-var errLostRace = errors.New("canceled in favor of a faster attempt")
+var errLostRace = errors.New("canceled because another try was faster")
 
 // slowAfter returns the time after which a step that began at start is slow.
 func slowAfter(ctx context.Context, start time.Time, limit time.Duration) time.Duration {

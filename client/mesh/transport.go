@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// This package defines the following errors. A call can also fail with an error from the lb or
-// registry package.
+// Errors returned by [New] and by a [Transport]. A call can also fail with an error from package lb
+// or registry.
 var (
 	// ErrClosed is returned by calls made after [Transport.Close].
 	ErrClosed = errors.New("mesh: transport is closed")
@@ -25,8 +25,8 @@ var (
 )
 
 // TryError is returned when a call fails after trying at least one instance. It describes the last
-// try that sent the request. If the request was never sent, it gives the reason, such as a failure
-// to connect.
+// try that sent the request to an instance. If no try got that far, the error explains why, for
+// example that the connection failed.
 type TryError struct {
 	Service  string
 	Instance string // instance ID

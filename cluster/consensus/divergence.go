@@ -31,12 +31,12 @@ func (n *Node) Diverged() error {
 // markDiverged records that the leader lacks the entry at an applied index, and returns
 // [Node.Diverged].
 func (n *Node) markDiverged(applied uint64) error {
-	err := fmt.Errorf("%w: this node has applied writes up to index %d that the leader does not have, "+
-		"probably because voters were restored from old disk snapshots. "+
+	err := fmt.Errorf("%w: this node has writes that the leader does not have (applied index %d). "+
+		"Voters were probably rolled back to old disk snapshots. "+
 		"To recover: (1) back up each node's local state (see 'muster help snapshot save'); "+
-		"(2) on each node that was not restored, empty the data directory and restart the node; "+
+		"(2) on each node that was not rolled back, empty the data directory and restart the node; "+
 		"(3) restart any other node that reports this error; "+
-		"(4) load the state you want to keep with 'muster snapshot restore'", fault.ErrNotReady, applied)
+		"(4) load the backup that you want to keep with 'muster snapshot restore'", fault.ErrNotReady, applied)
 	if n.diverged.CompareAndSwap(nil, &err) {
 		n.log.Error("local Raft log has diverged from the leader", "error", err)
 	}

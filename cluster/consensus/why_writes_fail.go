@@ -93,7 +93,8 @@ func (n *Node) describeNoLeader(follows string, members peer.View) error {
 	case follows != "":
 		return fmt.Errorf("%w can be reached: %s is not responding", fault.ErrNoLeader, n.peers.LabelOf(follows))
 	case members == nil:
-		return fmt.Errorf("%w can be reached: waiting for a leader (term %d)", fault.ErrNoLeader, n.raft.CurrentTerm())
+		return fmt.Errorf("%w can be reached: this node is waiting for one (term %d)",
+			fault.ErrNoLeader, n.raft.CurrentTerm())
 	}
 
 	var unresponsive []string
@@ -107,7 +108,7 @@ func (n *Node) describeNoLeader(follows string, members peer.View) error {
 
 	seen := len(voters) - len(unresponsive)
 	needed := len(voters)/2 + 1
-	text := fmt.Sprintf("waiting for a leader (term %d, %d of %d voters reachable)",
+	text := fmt.Sprintf("this node is waiting for one (term %d, %d of %d voters reachable)",
 		n.raft.CurrentTerm(), seen, len(voters))
 	if len(unresponsive) > 0 {
 		slices.Sort(unresponsive)

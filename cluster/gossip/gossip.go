@@ -135,8 +135,8 @@ func New(c Config, self peer.Info, tls *auth.NodeDir, log *slog.Logger) (*Gossip
 	joined := self
 	joined.ClusterID = strings.Repeat("0", ulid.EncodedSize)
 	if size := len(encodeMeta(joined)); size > maxMeta {
-		return nil, fmt.Errorf("the node's name, addresses, zone and metadata total %d bytes, "+
-			"which exceeds the gossip limit of %d bytes; shorten the node-meta setting", size, maxMeta)
+		return nil, fmt.Errorf("node metadata is too large for gossip: %d bytes including the node's name, "+
+			"addresses and zone (limit: %d bytes); remove or shorten entries in the node-meta setting", size, maxMeta)
 	}
 	if c.Resolve == nil {
 		c.Resolve = Resolve

@@ -87,8 +87,8 @@ func missingVoters(expected int, voters, nodes []peer.Info) error {
 	slices.Sort(names)
 
 	reasons := []string{fmt.Sprintf(
-		"found %d of %d expected voters (%s); start the others with bootstrap-expect set to %d, "+
-			"and with a running voter's gossip address in the join setting",
+		"found %d of %d expected voters (%s); start the others with bootstrap-expect set to %d "+
+			"and the join setting pointing to a running voter's gossip address",
 		len(voters), expected, strings.Join(names, ", "), expected)}
 	for _, n := range nodes {
 		if canFormCluster(n) && n.BootstrapExpect != expected {

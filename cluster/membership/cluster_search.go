@@ -67,8 +67,8 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	case vote != nil:
 		first := vote.Voters[0]
 		return waitingError{fmt.Errorf(
-			"bootstrap of cluster %s is incomplete: waiting for node %q at %s; "+
-				"restart that node. If it is permanently lost, empty the data directories of all initial voters",
+			"cannot finish bootstrapping cluster %s without node %q at %s. "+
+				"Restart that node. If it is permanently lost, empty the data directories of all initial voters",
 			vote.ClusterID, first.Name, first.PeerAddr)}
 	case len(members) > 0:
 		return m.joinVia(ctx, members)
@@ -85,7 +85,7 @@ func (m *Manager) tryFindCluster(ctx context.Context) error {
 	default:
 		return waitingError{errors.New(
 			"no existing cluster found, and bootstrap-expect is not set; start the nodes listed in the join setting, " +
-				"or run 'muster cluster init' to form a new cluster from all waiting nodes")}
+				"or run 'muster cluster init' to bootstrap a new cluster")}
 	}
 }
 

@@ -205,7 +205,7 @@ func (id *Identity) storeCluster(clusterID string) error {
 			return fmt.Errorf("this node holds the data of cluster %s and cannot join cluster %s",
 				rec.ClusterID, clusterID)
 		case rec.Vote != nil && rec.Vote.ClusterID != clusterID:
-			return fmt.Errorf("this node agreed to bootstrap cluster %s and cannot join cluster %s",
+			return fmt.Errorf("this node is already bootstrapping cluster %s and cannot join cluster %s",
 				rec.Vote.ClusterID, clusterID)
 		}
 		rec.ClusterID = clusterID

@@ -75,7 +75,7 @@ func (m *Manager) logChange(c change, err error) {
 			"hint", "the node will be promoted again when it returns; "+
 				"if it is permanently lost, remove it with 'muster cluster remove'")
 	case c.command == raft.RemoveServer:
-		audit.Log(log, slog.LevelInfo, err, "removed unreachable non-voter replaced by a new node with the same name")
+		audit.Log(log, slog.LevelInfo, err, "removed unreachable non-voter because a new node has the same name")
 	default:
 		audit.Log(log, slog.LevelInfo, err, "updated node details in the Raft configuration",
 			"raft_address", c.member.RaftAddress())

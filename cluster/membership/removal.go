@@ -121,8 +121,8 @@ func (m *Manager) watchRemoval(ctx context.Context) {
 
 		if refusal := m.peers.RefusedAsCopy(); refusal != nil {
 			m.setRemoved(ctx, fmt.Sprintf(
-				"%s. If this node has the original data directory, stop the other process and restart this node. "+
-					"If this node has the copy, stop this node; you can then run 'muster recover' "+
+				"%s. If this directory is actually the original, stop the other node and restart this one. "+
+					"Otherwise, stop this node; you can then run 'muster recover' "+
 					"to turn the copy into a separate cluster",
 				refusal))
 		} else if shouldAsk && m.askRemoved(ctx) {

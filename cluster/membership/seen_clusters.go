@@ -53,8 +53,8 @@ func (id *Identity) describeSeen(ids []string) error {
 	found := "No member of that cluster is responding at the join addresses"
 	if last := id.lastSeen.Load(); last != nil && time.Since(last.at) < recentContact {
 		found = fmt.Sprintf("That cluster cannot be reached through the join addresses, "+
-			"but a member running on %s recently contacted this node "+
-			"(this node's address may have belonged to another member)", last.host)
+			"but a member running on %s recently contacted this node. "+
+			"This node may be reusing an address from that cluster", last.host)
 	}
 	return fmt.Errorf("this node previously discovered cluster %s and will not bootstrap a new cluster. %s. %s",
 		strings.Join(ids, " and "), found, seenClusterAdvice)

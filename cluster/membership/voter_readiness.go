@@ -58,8 +58,8 @@ func (m *Manager) VoteError() error {
 	}
 	return fmt.Errorf("%w: this node is serving requests but is not a voter yet; "+
 		"do not stop other nodes until it is promoted. "+
-		"Promotion requires this node to be healthy and all voters to respond, "+
-		"except those that have been unreachable for at least %s",
+		"It will be promoted once it is healthy and all voters respond. "+
+		"Voters that have been unreachable for at least %s are ignored",
 		fault.ErrNotReady, replaceAfter)
 }
 

@@ -87,7 +87,7 @@ func (d *Directory) check(ctx context.Context, p Process, m Member) error {
 	d.processes[p.RaftID] = running
 	d.log.Warn("rejected duplicate node started from a copied data directory",
 		"node", m.Name, "peer", m.PeerAddr, "copy", p.Addr, "hint", "stop the process that is using the copy")
-	err = fault.Conflictf("this process is using a copy of the data directory of node %s; that node is running at %s",
+	err = fault.Conflictf("this data directory was copied from node %s, which is already running at %s",
 		m.Name, m.PeerAddr)
 	d.copies[p.RaftID] = refusedCopy{process: p, err: err}
 	return err

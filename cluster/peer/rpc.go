@@ -64,7 +64,7 @@ func (p *Port) Call(ctx context.Context, to Address, name string, request []byte
 	case err != nil:
 		return nil, fmt.Errorf("RPC to node %s: %w: %w", to.HostPort, ErrNoResponse, err)
 	case len(received) > maxResponse:
-		return nil, fmt.Errorf("RPC to node %s: %w: reply exceeds the limit of %d bytes",
+		return nil, fmt.Errorf("RPC to node %s: %w could be read: the body exceeds the limit of %d bytes",
 			to.HostPort, ErrNoResponse, maxResponse)
 	case response.StatusCode == http.StatusOK:
 		return received, nil

@@ -29,7 +29,7 @@ func TestClusterEvents(t *testing.T) {
 	r := run(t, addr, "cluster events --since 12h --limit 3").wantSuccess()
 	for _, want := range []string{
 		"1 election, 1 node start (1 after a crash)\n",
-		"n1    started with version v2 (previously v1); it had stopped unexpectedly and last responded at ",
+		"n1    started with version v2 (previously v1) after an unexpected shutdown (last seen at ",
 		"n2    became the leader in term 8: previous leader n1 failed or lost quorum\n",
 		"n3    stopped while running version v1\n",
 	} {

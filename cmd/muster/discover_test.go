@@ -43,7 +43,7 @@ ID      ADDRESS   ZONE  WEIGHT  STATUS   TAGS  REASON
 	r := run(t, addr, "discover payments --tag v9")
 	r.want(exitOK, "ID  ADDRESS  ZONE  WEIGHT  STATUS  TAGS\n")
 	if want := "payments has no matching instances; use '--status any' to include " +
-		"unhealthy instances and the reasons\n"; r.stderr != want {
+		"unhealthy instances and see why they are unhealthy\n"; r.stderr != want {
 		t.Errorf("got %q, want %q", r.stderr, want)
 	}
 }

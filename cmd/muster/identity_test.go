@@ -167,7 +167,7 @@ func TestAllowAccessAndEnforce(t *testing.T) {
 	}
 	m.await(shop, "refused=true")
 	for range 30 { // They open no circuit breaker.
-		m.want(shop(), "after 1 try: mTLS handshake: access refused: shop is not allowed to call payments")
+		m.want(shop(), "after 1 try: mTLS handshake: access denied: shop is not allowed to call payments")
 	}
 	m.operator("allow payments shop").wantSuccess()
 	m.want(shop(), "caller=shop ")

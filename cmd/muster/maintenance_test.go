@@ -17,7 +17,7 @@ func TestMaintenanceOutlastsDeregistration(t *testing.T) {
 		{register, ": healthy,maintenance ("},
 		{"maintenance", "w1  yes         -      disk"},
 		{"deregister web w1", "deregistered"},
-		{"maintenance web w1 off", "out of maintenance (the instance is not currently registered)"},
+		{"maintenance web w1 off", "no longer in maintenance, but it is not currently registered"},
 		{"maintenance -o yaml", "instances: []"},
 		{register, ": healthy ("},
 	} {
@@ -45,7 +45,7 @@ func TestMaintenanceOfAHostWaitsForTheCallers(t *testing.T) {
 		{"register web --id later --address 127.0.0.7 --port 81", "healthy,maintenance"},
 		{"maintenance WEB later off", "maintenance via host 127.0.0.7"},
 		{"maintenance", "\n127.0.0.7  kernel"},
-		{"maintenance --host 127.0.0.7 off", "is now off, affecting 3 instances"},
+		{"maintenance --host 127.0.0.7 off", "is now off for 3 instances at 127.0.0.7"},
 		{"maintenance -o yaml", "instances: []"},
 	} {
 		if got := run(t, addr, step.line).wantSuccess().stdout; !strings.Contains(got, step.want) {

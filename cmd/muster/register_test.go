@@ -62,7 +62,7 @@ func TestDeregisterWithDrain(t *testing.T) {
 	watch("payments", "reports").Freeze()
 	run(t, addr, "deregister payments p1 --drain 5s").want(exitOK, `
 deregistered payments p1 (index 3)
-acknowledged by 1 of 3 watchers; no acknowledgement from:
+acknowledged by 1 of 3 watchers; not acknowledged by:
   gateway
   reports
 `)

@@ -49,14 +49,14 @@ VERSION  SHARE       HEALTHY  TRIES  MEASURED  FAILED  P99
 	run(t, addr, "split payments --clear 2.9=0").wantError(exitConflict, "every running version")
 	run(t, addr, "register payments --address 127.0.0.1 --port 2 --id sick").wantSuccess()
 	run(t, addr, "health payments sick unhealthy").wantSuccess()
-	wantWarning("split payments --clear 2.9=0", "still receive traffic")
+	wantWarning("split payments --clear 2.9=0", "traffic will be sent to them anyway")
 	run(t, addr, "policy").want(exitOK, `
 SERVICE   TIMEOUT  TRY TIMEOUT  RETRIES  ROUTES  AUTO ROLLOUT  SPLIT
 payments  5s       -            -        0       -             2.9=0%
 `)
 	wantWarning("policy payments --delete", "the split 2.9=0% was removed")
-	run(t, addr, "why payments").wantOutput("the traffic share of version 2.10 was set to 0%",
-		"the traffic share of version 3 was set to 2.5%", "the policy was deleted")
+	run(t, addr, "why payments").wantOutput("the traffic share for version 2.10 was set to 0%",
+		"the traffic share for version 3 was set to 2.5%", "the policy was deleted")
 }
 
 func TestSplitSuggestsClearOnlyIfAnotherVersionCanTakeOver(t *testing.T) {
@@ -115,7 +115,7 @@ func (r result) wantHint(text string) {
 	}
 }
 
-const firstStepOf2 = "payments 2: step 1 of 2 in a 4m rollout, receiving 5% of traffic\n"
+const firstStepOf2 = "payments 2 is receiving 5% of traffic (4m rollout, step 1 of 2)\n"
 
 func TestRolloutArguments(t *testing.T) {
 	addr := serveCluster(t)
@@ -144,7 +144,7 @@ func TestRolloutEnableAndDisable(t *testing.T) {
 	run(t, addr, "rollout enable payments --duration 1h").wantOutput("a duration of 1h\naccepted versions: 1\n")
 	run(t, addr, "rollout enable payments").wantOutput("a duration of 1h\n")
 	run(t, addr, "services").wantOutput("ROLLOUT", "2 at 5%")
-	run(t, addr, "rollout disable payments").wantHint(`version "2" was not accepted`)
+	run(t, addr, "rollout disable payments").wantHint(`version "2" has not passed a rollout`)
 	wantNoWrite(t, addr, "", func() {
 		run(t, addr, "rollout disable payments").want(exitOK, "automatic rollouts are disabled for payments\n")
 	})
@@ -278,10 +278,10 @@ func TestSkippedVersionIsNeverCalledPromoted(t *testing.T) {
 	run(t, addr, "rollout enable payments").wantOutput("accepted versions: none")
 	startVersion(t, addr, "1")
 	for _, line := range []string{"status payments", "status payments 1", "promote payments 1"} {
-		run(t, addr, "rollout "+line).wantOutput("payments 1 was accepted without a comparison:\n")
+		run(t, addr, "rollout "+line).wantOutput("payments 1 was accepted without a baseline comparison:\n")
 	}
 	run(t, addr, "services").wantOutput("1 accepted (rollout skipped)")
-	run(t, addr, "why payments").wantOutput("payments 1 accepted without a comparison")
+	run(t, addr, "why payments").wantOutput("payments 1 accepted without a baseline comparison")
 }
 
 func TestServiceHasEitherASplitOrAutomaticRollouts(t *testing.T) {
@@ -335,7 +335,7 @@ func TestRestoreWarnsThatItDisablesRollouts(t *testing.T) {
 func TestDoctorNamesAnOldVersionThatReturns(t *testing.T) {
 	m := startSecureMesh(t)
 	const startOld = "register shop --id old --address 127.0.0.1 --port 1 --meta version=1"
-	const finished = "no unfinished releases"
+	const finished = "no splits or rollouts need attention"
 	m.operator(startOld).wantSuccess()
 	m.operator("rollout enable shop").wantSuccess()
 	m.operator("register shop --id new --address 127.0.0.1 --port 2 --meta version=2").wantSuccess()

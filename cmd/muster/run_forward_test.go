@@ -64,7 +64,7 @@ func TestOnlyEnforceOffLetsPlainCallersInAgain(t *testing.T) {
 	plain := m.poster(&nethttp.Transport{DisableKeepAlives: true}, "http://"+address)
 	m.want(plain(), "200 caller")
 	m.operator("enforce web on --force").wantSuccess()
-	m.want(m.operator("policy web --delete").wantSuccess().stderr, "were kept")
+	m.want(m.operator("policy web --delete").wantSuccess().stderr, "were not removed")
 	for _, rules := range []string{"access: {}", "access: {allow: [shop]}"} {
 		m.operator("policy web -f "+writeConfig(t, rules)).wantError(exitConflict, "enforce web off")
 	}
@@ -221,7 +221,7 @@ func TestApplicationOnTheNetworkIsToleratedOnlyDuringAMigration(t *testing.T) {
 	line += " --allow-plain"
 	c := start(t, m.addr, line)
 	c.stderr.waitFor(t, "also listening on "+address)
-	const problem = "once access rules are enforced): w1"
+	const problem = "can bypass access rules: w1"
 	m.operator("enforce web on").wantError(exitConflict, problem)
 	m.operator("enforce web on --force").wantSuccess()
 	m.operator("access web").wantOutput(problem)

@@ -144,7 +144,7 @@ func TestRunReportsATakeoverOnce(t *testing.T) {
 	c.stderr.waitFor(t, "registered web w1")
 
 	registerKilledProcess(t, s, port)
-	c.stderr.waitFor(t, "keep running unregistered")
+	c.stderr.waitFor(t, "the application keeps running")
 	if text := c.stderr.String(); strings.Contains(text, "level=WARN") {
 		t.Errorf("got a warning of the SDK, want that only the command reports the takeover:\n%s", text)
 	}

@@ -22,7 +22,7 @@ import (
 
 // describePayments returns the description of a snapshot of [servePayments]. The size depends on the times in it.
 func describePayments(snapshot []byte) string {
-	return fmt.Sprintf("3 instances of 2 services at index 3 of cluster C1, %d B", len(snapshot))
+	return fmt.Sprintf("3 instances in 2 services (cluster C1, index 3, %d B)", len(snapshot))
 }
 
 // servePayments returns the URL of a registry with three instances of two services.
@@ -63,7 +63,7 @@ func TestSnapshotSaveAndRestore(t *testing.T) {
 	wantNoPartialFile(t, path)
 
 	addr := serveCluster(t)
-	run(t, addr, "snapshot restore "+path).want(exitOK, "restored 3 instances of 2 services from "+path+" (index 2)\n")
+	run(t, addr, "snapshot restore "+path).want(exitOK, "restored 3 instances in 2 services from "+path+" (index 2)\n")
 	run(t, addr, "services").want(exitOK, `
 SERVICE   INSTANCES  HEALTHY  TAGS
 orders    1          1        -
@@ -82,8 +82,8 @@ payments  2          2        -
 		r.status != exitOK {
 		t.Errorf("status %d, %d instances, %v, want status 0 and 3 instances", r.status, summary.Instances, err)
 	}
-	if !strings.HasPrefix(r.stderr, "saved 3 instances of 2 services") {
-		t.Errorf("got the message %s, want 3 instances of 2 services", r.stderr)
+	if !strings.HasPrefix(r.stderr, "saved 3 instances in 2 services") {
+		t.Errorf("got the message %s, want 3 instances in 2 services", r.stderr)
 	}
 }
 

@@ -64,9 +64,9 @@ func TestDryRunTellsWhichServicesCouldFailOver(t *testing.T) {
 		r := run(t, east, "sync cluster west --dry-run --service both,here,there,typo --from "+west)
 		r.wantOutput("register  there", "1 change")
 		wantHints(r,
-			"both is served locally and can fail over to 1 instance in west",
-			"here is served locally but cannot fail over",
-			"there has no healthy local instances and is served by 1 instance in west",
+			"both has healthy local instances and can fail over to 1 instance in west",
+			"here has healthy local instances but cannot fail over",
+			"there has no healthy local instances; its traffic goes to 1 instance in west",
 			"typo has no healthy instances locally or in west")
 	})
 }

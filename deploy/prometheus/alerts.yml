@@ -66,11 +66,11 @@ groups:
       - alert: MusterCAExpiring
         expr: min(muster_certificate_expiry_time_seconds{job="muster", certificate="ca"}) - time() < 90 * 86400
         labels: {severity: warning}
-        annotations: {summary: "The CA expires within 90 days, at which point the cluster will stop working. To rotate it, see docs/guides/rotation.md."}
+        annotations: {summary: "The CA expires in less than 90 days. Once it expires, the cluster will stop working. To rotate it, see docs/guides/rotation.md."}
       - alert: MusterServicesCAExpiring
         expr: min(muster_services_ca_expiry_time_seconds{job="muster"}) - time() < 90 * 86400
         labels: {severity: warning}
-        annotations: {summary: "The services CA expires within 90 days, at which point mTLS will fail. To rotate it, see docs/guides/mutual-tls.md."}
+        annotations: {summary: "The services CA expires in less than 90 days. Once it expires, mTLS will fail. To rotate it, see docs/guides/mutual-tls.md."}
       - alert: MusterServicesCAMismatch
         # Fewer than all nodes have one set of CAs. That is normal while a step of a rotation is copied.
         expr: max(count by (issuer, trusted) (muster_services_ca_expiry_time_seconds{job="muster"})) < count(muster_ready{job="muster"})
@@ -92,7 +92,7 @@ groups:
         expr: absent(muster_service_instances{job="muster-services"}) and on () muster_registry_services{job="muster"} > 0
         for: 5m
         labels: {severity: warning}
-        annotations: {summary: "Service metrics are missing, so service alerts cannot fire. Check the {{ $labels.job }} job and its token's read access."}
+        annotations: {summary: "Service metrics are missing, so service alerts cannot fire. Check that the {{ $labels.job }} scrape job is working and that its token has read access."}
 
   # These need /metrics/services, with one job for each cluster. Every node serves the figures of the whole cluster, so they take
   # the maximum. The parts with ALERTS keep an alert firing while no node responds, for example during an election.
@@ -190,7 +190,7 @@ groups:
         expr: muster_sync_refused_entries > 0
         for: 3m
         labels: {severity: warning}
-        annotations: {summary: "Sync process {{ $labels.instance }} is refusing some entries in its source, so their new instances are not registered. Check its log for the cause."}
+        annotations: {summary: "Sync process {{ $labels.instance }} rejected some entries from its source and is not registering new instances for them. Check its log for the cause."}
       - alert: MusterSyncDown
         # The second part is for a job that has lost all targets, as when Kubernetes can't replace a pod. It ends after an hour.
         expr: |

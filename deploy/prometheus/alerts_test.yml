@@ -179,7 +179,7 @@ tests:
         eval_time: 19m
         exp_alerts:
           - exp_labels: {severity: warning, job: muster-services}
-            exp_annotations: {summary: "Service metrics are missing, so service alerts cannot fire. Check the muster-services job and its token's read access."}
+            exp_annotations: {summary: "Service metrics are missing, so service alerts cannot fire. Check that the muster-services scrape job is working and that its token has read access."}
 
   - name: both CAs expire in 90 days and 10 minutes
     interval: 1m
@@ -195,12 +195,12 @@ tests:
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The CA expires within 90 days, at which point the cluster will stop working. To rotate it, see docs/guides/rotation.md."}
+            exp_annotations: {summary: "The CA expires in less than 90 days. Once it expires, the cluster will stop working. To rotate it, see docs/guides/rotation.md."}
       - alertname: MusterServicesCAExpiring
         eval_time: 11m
         exp_alerts:
           - exp_labels: {severity: warning}
-            exp_annotations: {summary: "The services CA expires within 90 days, at which point mTLS will fail. To rotate it, see docs/guides/mutual-tls.md."}
+            exp_annotations: {summary: "The services CA expires in less than 90 days. Once it expires, mTLS will fail. To rotate it, see docs/guides/mutual-tls.md."}
 
   - name: the certificate of n1 ends with the CA, and that of n2 before it
     interval: 1m
@@ -304,7 +304,7 @@ tests:
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
-            exp_annotations: {summary: "Sync process a is refusing some entries in its source, so their new instances are not registered. Check its log for the cause."}
+            exp_annotations: {summary: "Sync process a rejected some entries from its source and is not registering new instances for them. Check its log for the cause."}
 
   - name: one sync dies, the pod of one vanishes, and the pod of one is replaced
     interval: 1m

@@ -12,10 +12,12 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -70,7 +72,11 @@ func run(ctx context.Context, out io.Writer) error {
 		for range 6 {
 			results[charge(ctx, balancer)]++
 		}
-		fmt.Fprintf(out, "%s: %v\n", situation, results)
+		fmt.Fprintf(out, "%s; results of 6 calls:", situation)
+		for _, result := range slices.Sorted(maps.Keys(results)) {
+			fmt.Fprintf(out, " %s=%d", result, results[result])
+		}
+		fmt.Fprintln(out)
 	}
 	show("all instances are healthy")
 

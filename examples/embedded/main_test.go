@@ -17,12 +17,12 @@ func TestOutput(t *testing.T) {
 	if err := run(ctx, &out); err != nil {
 		t.Fatal(err)
 	}
-	want := `all instances are healthy: map[p1:2 p2:2 p3:2]
-p3 passes its health check, but returns errors: map[failed:2 p1:2 p2:2]
-p3's circuit breaker is open: map[p1:3 p2:3]
-p1 is reported as unhealthy: map[p2:6]
-p1 is reported as healthy: map[p1:3 p2:3]
-p2 fails its health check: map[p1:6]
+	want := `all instances are healthy; results of 6 calls: p1=2 p2=2 p3=2
+p3 passes its health check, but returns errors; results of 6 calls: failed=2 p1=2 p2=2
+p3's circuit breaker is open; results of 6 calls: p1=3 p2=3
+p1 is reported as unhealthy; results of 6 calls: p2=6
+p1 is reported as healthy; results of 6 calls: p1=3 p2=3
+p2 fails its health check; results of 6 calls: p1=6
 `
 	if diff := cmp.Diff(want, out.String()); diff != "" {
 		t.Errorf("output (-want +got):\n%s", diff)

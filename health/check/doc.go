@@ -13,10 +13,9 @@
 //   - An instance that refuses connections or does not respond is marked unhealthy only if a second
 //     node cannot reach it either. A node that loses network connectivity therefore cannot remove
 //     instances from discovery. In a single-node cluster, no confirmation is required.
-//   - Removals caused by check timeouts are rate limited. Each minute, a service can lose at most a
-//     fifth of its instances in a zone, or one instance if that is more. The limit does not apply
-//     if at least a third of the service's instances are still responding, because that shows that
-//     the network is working.
+//   - Removals caused by check timeouts are rate limited. Each minute, timeouts can remove up to
+//     20% of a service's instances in a zone (at least one). The limit applies only while fewer
+//     than a third of the service's instances are responding, which suggests a network failure.
 //   - A flapping instance must pass its checks for 30 seconds to 5 minutes before it returns to
 //     discovery. An instance is flapping if it becomes unhealthy three times within 5 minutes.
 //

@@ -71,8 +71,8 @@ func TestTimeoutsTakeOutAFifthOfEachZone(t *testing.T) {
 	if s.Healthy() != 13-2-1 || s.Preserved() != 10 {
 		t.Fatalf("%d healthy, %d preserved; want 10 and 10", s.Healthy(), s.Preserved())
 	}
-	const want = "output; instance kept in rotation " +
-		"because too many instances in the same service and zone are timing out at once"
+	const want = "output; instance kept in rotation because a network problem is suspected: " +
+		"many instances in the same service and zone are timing out at once"
 	if c := e.instance("i009").Checks[0]; c.Status != registry.Warning || c.Explanation() != want {
 		t.Errorf("%s: %s; want warning: %s", c.Status, c.Explanation(), want)
 	}

@@ -98,7 +98,7 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	// A node that never responds may still send heartbeats through another node, and is then
 	// watched again after each batch. Do not log each time.
 	if responded {
-		m.logger.Info("peer is unreachable; extending the leases whose heartbeats it forwarded", "raft_id", node)
+		m.logger.Info("peer is unreachable; extending leases that were renewed through it", "raft_id", node)
 	}
 }
 

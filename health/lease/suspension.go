@@ -28,7 +28,7 @@ func (m *Manager) expire(ctx context.Context, term uint64, ops []operation.Opera
 	}
 	for concurrent.Sleep(ctx, pingInterval) {
 		if m.cluster.MajorityCanCall(ctx) {
-			m.logger.Info("leader is reachable from a quorum again; resetting all leases to their full TTL")
+			m.logger.Info("a quorum of voters can reach the leader again; resetting all leases to their full TTL")
 			return
 		}
 	}

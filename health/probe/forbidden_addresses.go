@@ -75,7 +75,7 @@ func (g *Guard) allowsBody(a netip.Addr) bool { return g.AnyBody || contains(g.A
 func (g *Guard) forbids(a netip.Addr) string {
 	switch {
 	case a.IsUnspecified() || thisNetwork.Contains(a):
-		return "unspecified addresses cannot be checked"
+		return "wildcard addresses (0.0.0.0/8 and ::) cannot be checked"
 	case a.IsMulticast() || a == broadcast:
 		return "multicast and broadcast addresses cannot be checked"
 	case contains(g.Deny, a):

@@ -170,8 +170,8 @@ func (p *Prober) admit(t *Target, to netip.AddrPort) error {
 		if t.Check.ExpectBody != "" && !p.config.Guard.allowsBody(a) {
 			return &ForbiddenError{
 				Address: to,
-				Reason: "expect_body is only allowed for networks listed in the check-allow setting; " +
-					"remove expect_body or ask the operator to add the network",
+				Reason: "expect_body requires the target address to be in a check-allow network; " +
+					"remove expect_body or ask the operator to add the address to the check-allow setting",
 			}
 		}
 		if t.Admit != nil && !t.Admit(netip.AddrPortFrom(a, to.Port())) {

@@ -37,9 +37,9 @@ func TestBothAPIsShowTheHealthOfAHost(t *testing.T) {
 
 		a.put("agent/check/register", `{"Name": "disk", "TTL": "10s", "Status": "passing"}`)
 		a.put("agent/check/pass/disk?note=half+full", "")
-		b.wantValues("health/service/later", "Checks.Output", "Muster has no agents half full")
+		b.wantValues("health/service/later", "Checks.Output", "Placeholder check: Muster has no agents half full")
 		a.put("agent/check/pass/disk?note=full", "")
-		b.wantValues("health/service/later", "Checks.Output", "Muster has no agents full")
+		b.wantValues("health/service/later", "Checks.Output", "Placeholder check: Muster has no agents full")
 		sleep(11 * time.Second)
 		b.wantHealthy("web", 1)
 		b.want(200, `"cause":"host"`, "GET", "services/later/instances/later:10.0.0.1/history", "")

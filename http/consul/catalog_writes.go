@@ -80,7 +80,7 @@ func registerInCatalog(c *call) (Response, error) {
 		}
 
 		if len(r.Checks) > maxChecksPerRequest {
-			return badRequest("a node and a service can each have at most %d checks", registry.MaxChecks)
+			return badRequest("too many checks: the limit is %d per node or service", registry.MaxChecks)
 		}
 		for _, check := range append([]*catalogCheck{r.Check}, r.Checks...) {
 			if err := check.addTo(e, host, r.Node); err != nil {

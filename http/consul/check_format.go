@@ -143,7 +143,7 @@ func checksOfHost(host node.Host) (checks []wireCheck) {
 			CheckID:     consulhost.AgentCheck,
 			Name:        "Serf Health Status",
 			Status:      passing,
-			Output:      "Muster has no agents",
+			Output:      "Placeholder check: Muster has no agents",
 			CreateIndex: 1,
 			ModifyIndex: 1,
 		})
@@ -208,7 +208,7 @@ func showLeaseAndReport(shown wireCheck, i *registry.Instance) wireCheck {
 		// "service:ID" is also the default ID of a check that a client of Consul registers.
 		shown.CheckID = "_service_report:" + shown.ServiceID
 	}
-	shown.Name = "Lease and reported health"
+	shown.Name = "Muster heartbeat and self-reported health check"
 	if i.Lease != nil {
 		shown.Type = string(registry.CheckTTL)
 	}

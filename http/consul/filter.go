@@ -82,7 +82,8 @@ func compileFilter(expression string, element reflect.Type) (*filter, error) {
 	}
 	parsed, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxFilterSteps))
 	if err != nil {
-		return nil, fmt.Errorf("%w; note that parentheses can be nested only about three levels deep", err)
+		return nil, fmt.Errorf("%w; if the syntax is correct, "+
+			"try nesting parentheses fewer than three levels deep", err)
 	}
 	f := &filter{length: len(expression)}
 	f.holds, err = f.compile(parsed, element)

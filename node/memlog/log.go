@@ -303,7 +303,7 @@ func (m *Member) Call(ctx context.Context, raftID, name string, request []byte) 
 			return h.(handler)(ctx, request)
 		}
 	}
-	return nil, fmt.Errorf("%w: node %q has no handler for call %q", fault.ErrNodeNotFound, raftID, name)
+	return nil, fmt.Errorf("%w: no node with ID %q handles RPC %q", fault.ErrNodeNotFound, raftID, name)
 }
 
 // CallLeaderIdempotent implements [node.Peers].

@@ -90,7 +90,7 @@ func (l *ConcurrencyLimit) refusal(ctx context.Context, kind error, waited time.
 		return context.Cause(ctx)
 	}
 	l.refusals.Add(1)
-	return fmt.Errorf("%w (limit=%s): request timed out after %s in the queue: %s", kind, l.Name, waited, reason)
+	return fmt.Errorf("%w (limit=%s): request timed out after %s in the queue because %s", kind, l.Name, waited, reason)
 }
 
 func (l *ConcurrencyLimit) join(c Client) *clientQueue {

@@ -166,11 +166,11 @@ func (r *Reservation) mayGrowLarge(clientBytes, bytes, capacity int) bool {
 func (m *Memory) refusal(reserved, wanted, capacity int) error {
 	size := func(bytes int) string { return humanize.IBytes(uint64(bytes)) }
 	if reserved == 0 && m.all.bytes > capacity {
-		return fmt.Errorf("%w (limit=%s): this node's entire memory quota (%s) is in use by other clients; "+
+		return fmt.Errorf("%w (limit=%s): other clients are using all of this node's %s memory quota; "+
 			"retry later or try another node", fault.ErrOverloaded, m.Name, size(capacity))
 	}
-	return fmt.Errorf("%w (limit=%s): this client would exceed its share by using %s of the node's %s memory quota; "+
-		"a client may use at most half of the memory that other clients leave free",
+	return fmt.Errorf("%w (limit=%s): this client needs %s, which exceeds its share of the node's %s memory quota; "+
+		"each client is limited to half of the memory not used by other clients",
 		api.ErrRateLimited, m.Name, size(wanted), size(capacity))
 }
 

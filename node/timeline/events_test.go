@@ -171,8 +171,8 @@ func TestTwoReleasesAreNotAddedUp(t *testing.T) {
 		00:11 release | p 3 promoted: the reason
 		00:12 change | p 3 started on 2 machines
 		00:16 change | p 1: p1 stopped
-		00:17 release | p 2 is no longer rejected: an operator requested a retry
-		00:18 release | p 2 accepted without a comparison: the reason
+		00:17 release | p 2 can be rolled out again: an operator requested a retry
+		00:18 release | p 2 accepted without a baseline comparison: the reason
 		2 releases and 1 rollback`,
 		func(s *script) {
 			s.rollout("2", registry.RolloutRunning)
@@ -256,8 +256,8 @@ func TestCrashes(t *testing.T) {
 		10:03 crash | p 1: p2 crashed with SIGKILL, 21 times in 4 minutes
 		14:24 unhealthy | q 1: q1 stopped sending heartbeats
 		14:25 unhealthy | r 1: r1 stopped sending heartbeats, and recovered after 1 second
-		24:27 crash | q 1: q1 restarted without a clean deregistration
-		24:29 crash | p 1: p3 restarted without a clean deregistration
+		24:27 crash | q 1: q1 restarted without deregistering
+		24:29 crash | p 1: p3 restarted without deregistering
 		24 crashes and 2 health failures`,
 		func(s *script) {
 			s.crash("p1")
@@ -381,8 +381,8 @@ func TestFailedMachineIsOneEvent(t *testing.T) {
 
 func TestPoliciesAndNodes(t *testing.T) {
 	wantTimeline(t, `
-		00:00 change | p: the timeout was set to 5s; the traffic share of version 2 was set to 0%
-		00:01 change | p: the timeout changed from 5s to 1s; the traffic share of version 2 was removed
+		00:00 change | p: the timeout was set to 5s; the traffic share for version 2 was set to 0%
+		00:01 change | p: the timeout changed from 5s to 1s; the traffic share for version 2 was removed
 		00:02 change | p: access enforcement was enabled; the timeout was removed; shop was added to the allowed callers
 		00:03 cluster | Muster 0.1 started on n1 after a crash`,
 		func(s *script) {
@@ -420,7 +420,8 @@ func TestClientName(t *testing.T) {
 
 func TestSlowFlappingIsOneIncident(t *testing.T) {
 	wantTimeline(t, `
-		00:00 incident | p: 24% of calls failed in 3 bursts over 5 minutes (360 failures), initially mostly on p1
+		00:00 incident | p: 24% of calls failed intermittently for 5 minutes (360 failures in 3 bursts), `+
+		`initially mostly on p1
 		16:06 incident | p: 24% of calls started failing, mostly on p1 (ongoing)
 		2 incidents`,
 		func(s *script) {

@@ -68,7 +68,7 @@ func TestFailoverShowsInEachPeriodThatItOverlaps(t *testing.T) {
 
 func TestFailoverWhoseBeginningHasLeftTheHistory(t *testing.T) {
 	wantTimeline(t, `
-		00:02 failover | q is no longer served from west
+		00:02 failover | q is no longer failing over to west
 		1 failover`,
 		func(s *script) {
 			ids := []string{"q1", "q2", "q3"}

@@ -116,13 +116,15 @@ func describeIncidents(incidents ...*history.Incident) string {
 		return joined(text, ", mostly ", cause)
 	}
 
+	bursts := ""
 	if len(incidents) > 1 {
-		text += fmt.Sprintf("failed in %d bursts over ", len(incidents))
+		text += "failed intermittently for "
+		bursts = fmt.Sprintf(" in %d bursts", len(incidents))
 	} else {
 		text += "failed for "
 	}
 	duration := formatDuration(time.Duration(last.End - first.Begin))
-	text += fmt.Sprintf("%s%s (%s%s failures)", atLeast, duration, atLeast, humanize.Commaf(failed))
+	text += fmt.Sprintf("%s%s (%s%s failures%s)", atLeast, duration, atLeast, humanize.Commaf(failed), bursts)
 	text = joined(text, ", initially mostly ", cause) // The cause may have changed later.
 	if last.CallsStopped {
 		text += "; no calls were reported after that"

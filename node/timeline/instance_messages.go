@@ -12,7 +12,7 @@ import (
 // verbs have one form for one instance and for several.
 var verbs = map[action]string{
 	started:            "started",
-	takenOver:          "restarted without a clean deregistration",
+	takenOver:          "restarted without deregistering",
 	stopped:            "stopped",
 	lostHeartbeats:     "stopped sending heartbeats",
 	turnedHealthy:      "became healthy",
@@ -21,7 +21,7 @@ var verbs = map[action]string{
 	enteredMaintenance: "entered maintenance",
 	leftMaintenance:    "left maintenance",
 	restored:           "reappeared when a backup was restored",
-	removedByRestore:   "left the registry when a backup was restored",
+	removedByRestore:   "disappeared when a backup was restored",
 }
 
 // transitionMessage returns, for example, "payments 2.3: p2 failed a health check (http: status 503)".
@@ -114,7 +114,7 @@ func unhealthyVerb(code history.CauseCode) string {
 	case history.CauseCheckTimeout:
 		return "stopped responding"
 	case history.CauseHost:
-		return "failed a host check"
+		return "failed a host-level health check"
 	default:
 		return "became unhealthy"
 	}
@@ -145,7 +145,7 @@ func silence(c *history.Cause) string {
 	case operation.SinceElection:
 		return text + " after the leader was elected"
 	case operation.SinceNodeLost:
-		return text + " after the node forwarding the heartbeats became unreachable"
+		return text + " after the node that relayed heartbeats to the leader became unreachable"
 	default:
 		return text
 	}

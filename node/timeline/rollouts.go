@@ -24,11 +24,11 @@ func rolloutMessage(r *history.RolloutChange) string {
 	case history.StageStarted:
 		return subject + " began its rollout"
 	case history.StageRetried:
-		return subject + " is no longer rejected: an operator requested a retry"
+		return subject + " can be rolled out again: an operator requested a retry"
 	case history.StagePromoted:
 		return subject + " promoted: " + RolloutReason(r.Reason)
 	case history.StageSkipped:
-		return subject + " accepted without a comparison: " + RolloutReason(r.Reason)
+		return subject + " accepted without a baseline comparison: " + RolloutReason(r.Reason)
 	default:
 		return subject + " rolled back: " + RolloutReason(r.Reason)
 	}
@@ -48,11 +48,11 @@ func RolloutReason(r registry.RolloutReason) string {
 	case registry.VerdictAlreadyRunning:
 		return "this version was already running when automatic rollouts were enabled"
 	case registry.VerdictNoBaseline:
-		return "no instance of an accepted version was registered"
+		return "no baseline instances were registered"
 	case registry.VerdictBaselineUnhealthy:
 		return fmt.Sprintf("the baseline had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictBaselineFailing:
-		return fmt.Sprintf("most calls to the baseline had been failing for %s, but most canary calls succeeded",
+		return fmt.Sprintf("most baseline calls failed for %s while most canary calls succeeded",
 			registry.RolloutGracePeriod)
 	case registry.VerdictNoTraffic:
 		if canary.Calls+baseline.Calls == 0 {

@@ -44,6 +44,8 @@ func failoverMessage(f *history.Failover) string {
 	switch sites := wordList(f.Sites); {
 	case !f.Ended:
 		return text + " is served from " + sites
+	case f.Begin == 0 && !f.RemoteOnly:
+		return f.Service + " is no longer failing over to " + sites
 	case f.Begin == 0:
 		return f.Service + " is no longer served from " + sites
 	default:
@@ -93,7 +95,7 @@ func describePolicyChange(c history.FieldChange) string {
 	case c.Field == history.FieldAutoRollout && c.New == nil:
 		return "automatic rollouts were disabled"
 	case c.Field == history.FieldAutoRollout && c.Old == nil:
-		return "automatic rollouts were enabled with a duration of " + formatValue(c.New)
+		return "automatic rollouts were enabled (" + formatValue(c.New) + " per rollout)"
 	case c.New == nil:
 		return fmt.Sprintf("the %s was removed", fieldLabel(c))
 	case c.Old == nil:
@@ -136,7 +138,7 @@ var fieldNames = map[history.Field]string{
 	history.FieldTryTimeout:      "per-try timeout",
 	history.FieldAutoRollout:     "rollout duration",
 	history.FieldRetries:         "number of retries",
-	history.FieldSplit:           "traffic share of version",
+	history.FieldSplit:           "traffic share for version",
 }
 
 func fieldLabel(c history.FieldChange) string {
@@ -144,7 +146,7 @@ func fieldLabel(c history.FieldChange) string {
 	case c.IsVersion():
 		return "version"
 	case c.Field == history.FieldSplit && c.Key == "":
-		return "traffic share of unversioned instances"
+		return "traffic share for unversioned instances"
 	default:
 		return joined(cmp.Or(fieldNames[c.Field], string(c.Field)), " ", c.Key)
 	}

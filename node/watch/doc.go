@@ -6,7 +6,7 @@
 // This design has several benefits:
 //
 //   - Events do not pile up on the server when a client is slow.
-//   - A client that falls behind skips changes that have since been undone.
+//   - A client that falls behind receives only the net changes.
 //   - Any client can resume on any node.
 //   - Clients with identical queries share the encoded events.
 //

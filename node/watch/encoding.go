@@ -104,8 +104,9 @@ func preservationOf(s *catalog.Service) *api.Preservation {
 		for _, c := range i.Checks {
 			if c.Preserved && i.Preserved() {
 				return &api.Preservation{Reason: fmt.Sprintf("%d of %d instances are being kept in rotation "+
-					"even though their checks are failing (for example, %s: %q)",
-					s.Preserved(), s.Healthy(), i.ID, c.Explanation())}
+					"even though their checks are timing out, because a network problem is suspected "+
+					"(for example, instance %s: %q)",
+					s.Preserved(), s.Healthy(), i.ID, c.Output)}
 			}
 		}
 	}

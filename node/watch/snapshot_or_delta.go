@@ -149,7 +149,7 @@ const (
 )
 
 // ErrNotCheap is the error of [Cursor.AdvanceIfCheap].
-var ErrNotCheap = errors.New("events are too expensive to compute on the fast path")
+var ErrNotCheap = errors.New("watch events are too expensive to compute inline")
 
 // AdvanceIfCheap is like [Cursor.Advance] if the client watches a few services by name, and other
 // clients have already encoded their changes. That is the usual case when many clients watch a

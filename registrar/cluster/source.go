@@ -113,7 +113,7 @@ func localError(err error) error { return fmt.Errorf("local cluster: %w", err) }
 // remoteError attributes an error to the other site's cluster.
 func remoteError(err error) error {
 	if errors.Is(err, api.ErrUnauthorized) {
-		err = fmt.Errorf("%w: the from-token-file setting must point to a valid token for that cluster",
+		err = fmt.Errorf("%w: the from-token-file setting must point to a valid token for the remote cluster",
 			api.ErrUnauthorized)
 	}
 	return fmt.Errorf("remote cluster: %w", err)

@@ -68,15 +68,15 @@ func (l *statusLog) logChange(before State, s Status) {
 	case s.State == Copied && before == CanFailOver:
 		log.Warn("service failed over to the remote site")
 	case s.State == Copied:
-		log.Info("service is served from the remote site")
+		log.Info("service has no healthy local instances; using the remote site")
 	case s.State == CanFailOver && before == Copied:
 		log.Info("service failed back to the local site")
 	case s.State == CanFailOver:
-		log.Info("service is served locally and can fail over")
+		log.Info("service has healthy local instances and can fail over to the remote site")
 	case s.State == NoFallback:
 		log.Warn("service cannot fail over: no instances are available at the remote site")
 	case s.State == Refused:
-		log.Warn("service cannot fail over: none of the remote site's instances can be copied")
+		log.Warn("service cannot fail over: none of its remote instances can be registered locally")
 	case s.State == Down:
 		log.Warn("service has no healthy instances at either site")
 	}

@@ -40,7 +40,7 @@ const (
 	parallelReads = 8
 )
 
-var errPermission = errors.New("the token in from-token-file must have node:read on all nodes, " +
+var errPermission = errors.New("the Consul token (from-token-file setting) must have node:read on all nodes, " +
 	`and service:read on both the "consul" service and the services to copy`)
 
 // Datacenter is a [remote.Registry].
@@ -87,7 +87,7 @@ func (d *Datacenter) checkPermissions(ctx context.Context) error {
 		return err
 	}
 	if len(servers) == 0 {
-		return fmt.Errorf("no Consul servers are visible in the catalog; %w", errPermission)
+		return fmt.Errorf("the Consul catalog lists no servers, which suggests a missing permission; %w", errPermission)
 	}
 	return nil
 }
@@ -140,8 +140,8 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 		// At the end of a move, Consul's address may lead to Muster. The list would then lack all
 		// copies, and they would be deregistered.
 		if i.owner() == d.Owner {
-			return nil, fmt.Errorf("the source appears to be Muster, not Consul: "+
-				"it returned instances registered by this sync process (%s); check the Consul address", d.Owner)
+			return nil, fmt.Errorf("the source address appears to point to Muster, not Consul "+
+				"(found instances owned by this sync process, %s); check the address", d.Owner)
 		}
 		if i.isApplication() && !i.mayFormLoop() {
 			entries = append(entries, i.entry(d.Owner))

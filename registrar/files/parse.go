@@ -98,7 +98,8 @@ func (p *parser) document(n *yaml.Node) {
 	if !instances.IsZero() {
 		p.set.owners[owner] = entries
 	} else if policies.IsZero() {
-		p.check(n, errors.New("an instances or policies field is required; for an empty list, write 'instances: []'"))
+		p.check(n, errors.New(`an "instances" or "policies" field is required; `+
+			"for an empty list, write 'instances: []'"))
 	}
 
 	keysAndValues := p.content(&policies, yaml.MappingNode, "policies must be a map keyed by service name")

@@ -44,7 +44,7 @@ func TestErrorsNameTheLine(t *testing.T) {
 		{valid, "# nothing", "f is empty"},
 		{valid, "[]", "line 1: expected a map"},
 		{valid, "owner: db\ninstances:\n", "line 2: instances must be a list"},
-		{valid, "owner: db", "an instances or policies field is required"},
+		{valid, "owner: db", `an "instances" or "policies" field is required`},
 		{"port: 5432", "port: 0443", "line 6: port"},
 		{"owner: db", "owner:", "line 1: owner"},
 		{"instances:", "instance:", "line 2: instance: unknown field"},

@@ -162,7 +162,7 @@ func (s *endpointSlice) entry(owner string, pod endpoint, port int) registrar.En
 		Metadata: s.metadata(),
 		Lease:    registrar.CopyLease(),
 	})
-	origin := pod.name() + " of Service " + s.serviceName()
+	origin := "endpoint " + pod.name() + " (Service " + s.serviceName() + ")"
 	return registrar.Entry{Origin: origin, Instance: copied, Health: pod.health(), Err: err}
 }
 

@@ -74,7 +74,8 @@ func (r *ReadinessReporter) reportWaiting(reason error) {
 	}
 	if held.Duration > 0 {
 		elapsed := registry.Duration(held.Elapsed.Round(time.Second))
-		r.setStatus(fmt.Sprintf("not ready (%s of %s): %s", elapsed, registry.Duration(held.Duration), text))
+		r.setStatus(fmt.Sprintf("not ready (rollout progress %s of %s): %s",
+			elapsed, registry.Duration(held.Duration), text))
 	} else {
 		r.setStatus("not ready: " + text)
 	}
@@ -100,7 +101,7 @@ func adviceFor(held *client.HoldError) string {
 	if held.State == registry.RolloutRunning {
 		return fmt.Sprintf("follow the rollout with 'muster rollout status %s %s'", held.Service, held.Version)
 	}
-	return fmt.Sprintf("roll back to an accepted version, or retry this version with "+
+	return fmt.Sprintf("roll back to a previously accepted version, or retry this version with "+
 		"'muster rollout retry %s %s'", held.Service, held.Version)
 }
 
@@ -122,7 +123,7 @@ func (r *ReadinessReporter) reportStarted() {
 	r.isStarted = true
 	r.setExtending(false)
 	if r.hold != "" {
-		r.Log("ready: no longer waiting for the rollout")
+		r.Log("instance is ready and is no longer waiting for the rollout")
 	}
 	if r.Notify != nil {
 		r.Notify(systemd.Ready)

@@ -21,7 +21,7 @@ func TestStartTimeoutIsExtendedOnlyWhileAHoldIsPending(t *testing.T) {
 		isExtended bool
 	}{
 		{errors.New("a check\nREADY=1"), "STATUS=not ready: a check; READY=1", false},
-		{canaryAfter(time.Minute), "STATUS=not ready (1m of 4m): shop 2 is the canary", true},
+		{canaryAfter(time.Minute), "STATUS=not ready (rollout progress 1m of 4m): shop 2 is the canary", true},
 		{rejected(false), "'muster rollout retry shop 2'", false},
 		{rejected(true), "shop 2 was rejected", true},
 	} {

@@ -132,8 +132,8 @@ func (k *keeper) handBackToPredecessor(ctx context.Context) {
 		err = k.replaceOwn(ctx, p.document)
 	}
 	if err != nil {
-		k.OnError(fmt.Errorf("failed to restore the previous process's registration "+
-			"(that process will re-register on its own): %w", err))
+		k.OnError(fmt.Errorf("failed to hand the registration back to the process that is still running "+
+			"(it will re-register on its own): %w", err))
 	}
 }
 

@@ -1,8 +1,9 @@
-// Package consulhost implements hosts for Muster's Consul-compatible API. A host is what Consul's
-// catalog calls a node; Muster reserves the word "node" for its own servers.
+// Package consulhost represents the machines that Consul's catalog calls nodes. Muster's
+// Consul-compatible API needs them, but calls them hosts, because Muster reserves the word "node"
+// for its own servers.
 //
-// Muster stores a host's address, metadata and checks, if it has any, as an instance of a reserved
-// service, [registry.HostService].
+// If a host has an address, metadata or checks of its own, Muster stores them as an instance of a
+// reserved service, [registry.HostService].
 //
 // Consul allows the same service ID on different hosts. To keep instance IDs unique, Muster
 // combines the service ID with the host name; see [InstanceID].

@@ -140,7 +140,7 @@ func validateWithCause(op Operation, c Cause) error {
 	}
 	invalidNode := func(node string) bool { return !validText(node, registry.MaxNameBytes) }
 	if len(c.SeenBy) > maxSeenBy || slices.ContainsFunc(c.SeenBy, invalidNode) {
-		return invalid("cause.seen_by", "must contain at most %d valid node names", maxSeenBy)
+		return invalid("cause.seen_by", "must contain only valid node names, and at most %d of them", maxSeenBy)
 	}
 	return registry.ValidateNames(op.Target())
 }

@@ -15,7 +15,7 @@ type Precondition struct {
 
 func (p Precondition) validate() error {
 	if p.Match != 0 && p.Absent {
-		return invalid("if", "cannot require both a matching modify_index and that the instance does not exist")
+		return invalid("if", "modify_index cannot be combined with a create-only precondition")
 	}
 	return nil
 }

@@ -254,7 +254,7 @@ func (c *checker) elements(p page, low, high []byte) (end int, err error) {
 	case !isBranch && p.kind() != leafPage:
 		return 0, fmt.Errorf("page %d has type %#x, expected branch or leaf", p.id(), p.kind())
 	case p.count() == 0 && !p.isEmptyLeaf():
-		return 0, fmt.Errorf("page %d has no elements but is not a valid empty leaf", p.id())
+		return 0, fmt.Errorf("page %d unexpectedly has no elements", p.id())
 	}
 
 	end = headerSize + p.count()*elementSize

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"strings"
 
@@ -128,7 +127,8 @@ func (l *Loader) errMissingService() error {
 // AddMaintenance adds a record of [MaintenanceTable].
 func (l *Loader) AddMaintenance(key, value []byte) error {
 	if len(value) > maxRetainedRecordBytes {
-		return errors.New("maintenance record of a deregistered instance is too large")
+		return fmt.Errorf("maintenance record for deregistered instance %.100q exceeds the limit of %d bytes",
+			key, maxRetainedRecordBytes)
 	}
 	m := new(RetainedMaintenance)
 	if err := codec.Decode(value, m.fields); err != nil {
@@ -136,13 +136,13 @@ func (l *Loader) AddMaintenance(key, value []byte) error {
 	}
 	if l.Visit != nil {
 		if err := validateRetained(m); err != nil {
-			return fmt.Errorf("instance %q of service %q: %w", m.ID, m.Service, err)
+			return fmt.Errorf("instance %q of service %q: invalid field %w", m.ID, m.Service, err)
 		}
 	}
 
 	l.retainedBytes += m.size()
-	if l.retainedBytes > memlimit.Maintenances.Bytes(memlimit.MaxInstances) {
-		return errors.New("too many maintenance records of deregistered instances")
+	if limit := memlimit.Maintenances.Bytes(memlimit.MaxInstances); l.retainedBytes > limit {
+		return fmt.Errorf("too many maintenance records for deregistered instances (limit: %d bytes in total)", limit)
 	}
 	l.retained = append(l.retained, m)
 	return checkKey(key, m.Service, m.ID)

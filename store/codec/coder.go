@@ -121,7 +121,7 @@ func (c *Coder) next() {
 	}
 	number, wireType, n := protowire.ConsumeTag(c.in[at.end:at.limit])
 	if n < 0 {
-		c.fail(fmt.Errorf("byte %d: field tag is %s", at.end, describe(n)))
+		c.fail(fmt.Errorf("byte %d: %s field tag", at.end, describe(n)))
 		return
 	}
 
@@ -167,7 +167,7 @@ func (c *Coder) fail(err error) {
 
 // failField ends the decoding because of the current field.
 func (c *Coder) failField(name, format string, args ...any) {
-	c.fail(fmt.Errorf("%s: byte %d: %s", name, c.at.start, fmt.Sprintf(format, args...)))
+	c.fail(fmt.Errorf("field %s: byte %d: %s", name, c.at.start, fmt.Sprintf(format, args...)))
 }
 
 // reads reports whether the decoder is at the field with this number. If that field has another
@@ -221,7 +221,7 @@ func (c *Coder) readMessage(name string, fields func()) {
 	outer := c.at
 	c.decodeMessage(outer.start, outer.end, fields)
 	if c.err != nil {
-		c.err = fmt.Errorf("%s: %w", name, c.err)
+		c.err = fmt.Errorf("field %s: %w", name, c.err)
 	}
 	c.at = outer
 	c.next()

@@ -177,7 +177,7 @@ func TestDecodeInstanceErrorNamesField(t *testing.T) {
 		{"a number that is cut off", []byte{4<<3 | 0, 0x80}, "byte 1: value of field 4 is truncated"},
 		{"a number that is too long", append([]byte{4<<3 | 0}, bytes.Repeat([]byte{0xff}, 11)...),
 			"byte 1: value of field 4 is malformed"},
-		{"no field at all", []byte{0}, "byte 0: field tag is malformed"},
+		{"no field at all", []byte{0}, "byte 0: malformed field tag"},
 		{
 			"a number where a string belongs", []byte{1<<3 | 0, 5},
 			"service: byte 1: got wire type 0, expected 2",
@@ -192,7 +192,7 @@ func TestDecodeInstanceErrorNamesField(t *testing.T) {
 		},
 		{
 			"a string where a bool belongs, inside a check", append(check(), check(14<<3|2, 0)...),
-			"checks: tls: byte 6: got wire type",
+			"field checks: field tls: byte 6: got wire type",
 		},
 		{
 			"a pair that is cut off", []byte{8<<3 | 2, 3, 1<<3 | 2, 5, 'a'},

@@ -153,8 +153,8 @@ func (c Client) Validate() error {
 	for _, text := range [...]string{c.Address, c.UserAgent, c.Name, c.TokenID} {
 		isPlainText := utf8.ValidString(text) && !strings.ContainsFunc(text, unicode.IsControl)
 		if len(text) > maxClientBytes || !isPlainText {
-			reason := fmt.Sprintf("strings must be valid UTF-8 of at most %d bytes, without control characters",
-				maxClientBytes)
+			reason := fmt.Sprintf("strings must be valid UTF-8, at most %d bytes long, "+
+				"and free of control characters", maxClientBytes)
 			return &registry.InvalidError{Field: "by", Reason: reason}
 		}
 	}

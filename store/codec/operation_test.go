@@ -105,7 +105,7 @@ func TestDecodeOperationRejectsUnknownKinds(t *testing.T) {
 		{"one that is cut off", []byte{2<<3 | 2, 9, 1<<3 | 2}, "byte 1: value of field 2 is truncated"},
 		{
 			"one with a number for a name", []byte{2<<3 | 2, 2, 1 << 3, 1},
-			"operation: service: byte 3: got wire type 0",
+			"operation: field service: byte 3: got wire type 0",
 		},
 	} {
 		t.Run(test.name, func(t *testing.T) {

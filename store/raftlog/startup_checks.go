@@ -56,7 +56,7 @@ func (s *Store) checkLog() error {
 	record := s.stable.record
 	switch {
 	case !found:
-		return refuse(errCorrupt, "term and vote record in %s is missing", path)
+		return refuse(errCorrupt, "Raft log %s has no record of the current term and vote", path)
 	case record.RaftID != s.config.RaftID:
 		return refuse(errWrongNode, "Raft log %s belongs to node %s, but this is node %s",
 			path, record.RaftID, s.config.RaftID)
@@ -142,7 +142,7 @@ var (
 	errLogLost = errors.New("the Raft log was lost or replaced by an older copy")
 
 	// errCorrupt means that a file differs from what was written.
-	errCorrupt = errors.New("corrupted")
+	errCorrupt = errors.New("data is corrupted")
 
 	// errSnapshotMissing means that the log begins after the end of the newest snapshot.
 	errSnapshotMissing = errors.New("missing snapshot: no snapshot covers the entries before the start of the Raft log")
@@ -154,11 +154,13 @@ var (
 	ErrNewerFormat = errors.New("newer file format")
 )
 
+// rejoinAdvice says what to do about files that this node cannot trust.
+const rejoinAdvice = "this node may have lost votes or acknowledged writes, so remove it from the cluster, " +
+	"wipe its data directory and let it rejoin"
+
 // refuse returns an error for files that may lack votes or acknowledged writes of this node.
 func refuse(reason error, format string, args ...any) error {
-	return fmt.Errorf("%w: %s; this node may have lost votes or acknowledged writes, so remove it from the cluster, "+
-		"wipe its data directory and let it rejoin",
-		reason, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s; %s", reason, fmt.Sprintf(format, args...), rejoinAdvice)
 }
 
 func refuseNewerFormat(path string, format int) error {
@@ -167,6 +169,6 @@ func refuseNewerFormat(path string, format int) error {
 }
 
 func refuseWithoutIdentity(dataDir string) error {
-	return refuse(errWrongNode, "%s contains Raft files but no node.json (restore node.json if you have a copy)",
-		dataDir)
+	return fmt.Errorf("directory %s contains Raft files but no node.json, so Muster assumes that the %w. "+
+		"Restore node.json if you have a copy. Otherwise, %s", dataDir, errWrongNode, rejoinAdvice)
 }

@@ -71,7 +71,7 @@ func (s *stableStore) load() (found bool, err error) {
 	}
 	switch {
 	case err != nil:
-		return false, refuse(errCorrupt, "term and vote record in %s: %s", s.path, err)
+		return false, refuse(errCorrupt, "cannot read the current term and vote from Raft log %s: %s", s.path, err)
 	case s.record.Format > fileFormat:
 		return false, refuseNewerFormat(s.path, s.record.Format)
 	}

@@ -42,7 +42,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.inspect("cluster")
 
 	n3.Kill()
-	b.await("h1", `No\. It has 2 of 3 nodes available and needs 2 for quorum\.$`)
+	b.await("h1", `No\. 2 of 3 nodes are available, and quorum requires 2\.$`)
 	b.await(".questions", "n3 (is|has been) unreachable")
 	b.inspect("state-node-down")
 	b.show("services")
@@ -57,7 +57,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.show("services/web")
 	b.await(".switch:disabled", "")
 	b.show("cluster")
-	b.await("h1", `No\. It has 1 of 3 nodes available and needs 2 for quorum\.$`)
+	b.await("h1", `No\. 1 of 3 nodes is available, and quorum requires 2\.$`)
 	b.inspect("state-no-leader-cluster")
 
 	n2.Kill()
@@ -146,9 +146,9 @@ func TestUnhealthyNodeIsShownWithItsProblem(t *testing.T) {
 	defer proxy.Config.Close() // ends the watch
 
 	b.open(proxy.URL + "/ui/#/cluster")
-	b.await("h1", `No\. It has 2 of 3 nodes available and needs 2 for quorum\.$`)
+	b.await("h1", `No\. 2 of 3 nodes are available, and quorum requires 2\.$`)
 	b.await(".questions", `n3 is unhealthy: its certificate has expired\.`)
-	b.await(".questions", `No\. The certificate of n3 has expired\. Renew it now\..* tls.key is empty$`)
+	b.await(".questions", `No, the node certificate on n3 has expired\. Renew it now\..* tls.key is empty$`)
 	b.show("services")
 	b.await("#notice", `^n3 is unhealthy\..*Cause: its certificate has expired\.`)
 }

@@ -134,7 +134,7 @@ func TestMap(t *testing.T) {
 	}
 	reportPairs(t, node, many.String())
 	b.pollCalls()
-	b.await(".lead", `^The map is not shown\. It would contain 81 services and 83 arrows\.`)
+	b.await(".lead", `^The service map is unavailable\. It would contain 81 services and 83 arrows\.`)
 	b.await(".focus h2", "^payments$")
 }
 

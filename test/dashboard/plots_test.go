@@ -119,5 +119,5 @@ func TestPlotsCountOnlyReadableCallers(t *testing.T) {
 	b.show("services/fares")
 	b.focus("[role=slider]")
 	b.press(kb.ArrowLeft)
-	b.await(".plots", `Your token can only read fare\*\..* Calls per second 3/s`)
+	b.await(".plots", `Your token has read access only to fare\*\..* Calls per second 3/s`)
 }

@@ -53,7 +53,7 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 	}
 	b.await(".policy", `(?s)2\.4: 5%, unlisted versions: 95%.*timeout 5s.*/prices/.*retries 0`)
 	b.await(".tries", `2\.4 5% 0% .* 2\.8\.0 95% \(unlisted\) 100%`)
-	b.await(".feed", `payments: .* the traffic share of version 2\.4 was set to 5%`)
+	b.await(".feed", `payments: .* the traffic share for version 2\.4 was set to 5%`)
 	b.inspect("failing-instance")
 }
 

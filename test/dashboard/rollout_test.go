@@ -121,7 +121,7 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	b.inspect("rollout-rolled-back")
 	b.show("services")
 	b.await(".rollout-badge", `3\.0\.0 rolled back$`)
-	b.await(".services", `version 3\.0\.0 is failing on 80% of tries \(status 5xx\)`)
+	b.await(".services", `version 3\.0\.0 has a failure rate of 80% per try \(status 5xx\)`)
 	b.inspect("rollout-overview")
 }
 
@@ -138,9 +138,9 @@ func TestRolloutIsChangedAfterAConfirmation(t *testing.T) {
 	enableRollouts(t, node, "payments", "1h")
 	startVersion(t, node, "payments", "1", "p1")
 	b.open(node)
-	b.await(".rollout-badge", `1 accepted without a comparison$`)
+	b.await(".rollout-badge", `1 accepted without a baseline comparison$`)
 	b.show("services/payments")
-	b.await(".rollout", `^1 was accepted without a comparison .* No instance of an accepted version was registered`)
+	b.await(".rollout", `^1 was accepted without a baseline comparison .* No baseline instances were registered`)
 	confirm("abort", `^Version 1 will be rejected\. .* Cancel Abort 1$`)
 	b.await(".rollout .error", "no other accepted version")
 	b.inspect("rollout-skipped")

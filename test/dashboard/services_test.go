@@ -99,7 +99,7 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 	if r, err := testcluster.Send(restore); err != nil || r.Status != http.StatusOK {
 		t.Fatalf("restore: %v, %s, want status 200", err, r.Body)
 	}
-	b.await(".feed", "p2 left the registry when a backup")
+	b.await(".feed", "p2 disappeared when a backup")
 
 	// The user returns to the tab, and the new watch gets no response.
 	b.show("services")
@@ -273,7 +273,7 @@ func TestNoPermission(t *testing.T) {
 	defer proxy.Config.Close() // ends the watch
 
 	b.open(proxy.URL + "/muster/ui#/services/payments")
-	b.await("main", `^You do not have permission to view payments\..*ana needs read on service payments`)
+	b.await("main", `^You do not have permission to view payments\..*ana needs read permission on service payments`)
 	b.inspect("state-no-permission")
 
 	b.show("services/fares")
@@ -284,7 +284,7 @@ func TestNoPermission(t *testing.T) {
 
 	// Without the calls, the page can't know that the services are healthy.
 	b.show("services")
-	b.await(".caution", "^The latest calls could not be loaded")
+	b.await(".caution", "^The latest call statistics could not be loaded")
 	b.await("h1", `^All 2 services are registered\.$`)
 }
 

@@ -82,7 +82,7 @@ func TestRestartOfTheSyncChangesNothing(t *testing.T) {
 	l := startLoad(t, east, "west")
 
 	east.startSync()
-	east.sync.awaitOutput("is served from the remote site")
+	east.sync.awaitOutput("no healthy local instances; using the remote site")
 	west.killNodes()
 	east.startSync()
 	east.sync.awaitOutput("continuing with last known state")

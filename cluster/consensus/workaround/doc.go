@@ -1,8 +1,8 @@
 // Package workaround compensates for bugs in hashicorp/raft v1.8.0 without modifying the library.
 //
-// Each bug has a small, self-contained workaround and a test that fails without the workaround. A
-// table in this package's doc.go file lists the bugs. Before upgrading the library, check which
-// workarounds are still required.
+// Each bug has a small, self-contained workaround and a test that fails without the workaround. The
+// bugs are listed in the source of doc.go. Before upgrading the library, check which workarounds
+// are still required.
 //
 // Most workarounds are implemented in [Transport], which sees every Raft message between this node
 // and its peers.

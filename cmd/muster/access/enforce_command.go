@@ -66,7 +66,8 @@ func CheckRulesOfFile(ctx context.Context, p *cli.Program, service string, old, 
 		return nil
 	}
 	if old.Enforced() {
-		return fmt.Errorf("%w: this file would allow anyone to call %s, so nothing was changed; "+
+		return fmt.Errorf("%w: this file would stop enforcing the access rules of %s and allow any caller; "+
+			"nothing was changed; "+
 			"add 'enforce: true' to the file's access section, or run 'muster enforce %[2]s off' first",
 			fault.ErrConflict, service)
 	}
@@ -142,14 +143,14 @@ func callerListGaps(a *api.ServiceAccess) (problems []string) {
 		problems = append(problems, problem+firstFew(a.WithoutIdentity))
 	}
 	if len(a.Exposed) > 0 {
-		const problem = "these instances listen on a non-loopback address, so they accept any caller " +
-			"(and will fail to restart once access rules are enforced): "
-		problems = append(problems, problem+firstFew(a.Exposed))
+		const problem = "these instances listen on a non-loopback address, where callers can bypass access rules: " +
+			"%s (once the rules are enforced, 'muster run' will refuse to restart them)"
+		problems = append(problems, fmt.Sprintf(problem, firstFew(a.Exposed)))
 	}
 	if notReported := slices.DeleteFunc(slices.Clone(a.NotReported), isFromOtherSite); len(notReported) > 0 {
-		const problem = "these instances have not reported their callers " +
-			"(they may have just started, or they may terminate TLS themselves, which bypasses the rules): "
-		problems = append(problems, problem+firstFew(notReported))
+		const problem = "these instances have not reported their callers: %s " +
+			"(they may have just started, or they may bypass access rules by terminating TLS themselves)"
+		problems = append(problems, fmt.Sprintf(problem, firstFew(notReported)))
 	}
 	return problems
 }

@@ -146,8 +146,8 @@ func revokeOld(ctx context.Context, p *cli.Program, name string) error {
 			"create the replacement first, or check 'muster token list'", cli.CountOf(len(tokens), "token")))
 	}
 	if newest := tokens[len(tokens)-1]; hasExpired(newest.ExpiresAt) {
-		return fmt.Errorf("%w: nothing was revoked because the newest token has expired; create a new one first",
-			fault.ErrConflict)
+		return fmt.Errorf("%w: nothing was revoked: the newest token has expired, "+
+			"so it cannot replace the older ones; create a new token first", fault.ErrConflict)
 	}
 
 	revoked := api.TokenList{Tokens: tokens[:len(tokens)-1]}

@@ -90,7 +90,7 @@ func (p *Program) HintIneffectiveShares(s Service, split registry.Split) {
 	}
 	unlistedHaveNoInstance := unlisted == 0 && split.UnlistedShare() > 0
 	if withShare == 0 && withoutShare > 0 {
-		p.Hintf("warning: only versions with a 0%% share are healthy, so they still receive traffic")
+		p.Hintf("warning: all healthy versions have a 0%% share; traffic will be sent to them anyway")
 	} else if withShare > 0 && unlistedHaveNoInstance {
 		p.Hintf("warning: the split leaves %g%% for unlisted versions, but none of them is healthy, "+
 			"so the listed versions receive all traffic", split.UnlistedShare())

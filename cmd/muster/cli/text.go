@@ -87,7 +87,7 @@ func ShowDrain(result *api.DrainResult) string {
 	case watchers == 0:
 		summary = "no watchers to wait for"
 	case len(result.Unconfirmed) > 0:
-		summary += "; no acknowledgement from:"
+		summary += "; not acknowledged by:"
 	}
 	text := strings.Join(append([]string{summary}, result.Unconfirmed...), "\n  ") + "\n"
 	isNode := func(name string) bool { return strings.HasPrefix(name, drain.NodePrefix) }

@@ -29,13 +29,13 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	address := cmp.Or(settings.Advertised, settings.Bound, apiclient.DefaultAddr)
 
 	const credentials = "credentials (an operator's --tls-dir, or both --ca-file and --token-file)"
-	const status = "run 'systemctl status muster' to check that the node is running"
+	const status = "run 'systemctl status muster' to check the node's status"
 	switch {
 	case settings.TLSDir != "":
-		return fmt.Sprintf("a node with TLS enabled is configured on this machine; use --addr %s with %s; %s",
+		return fmt.Sprintf("the node on this machine requires TLS; use --addr %s with %s; if that fails, %s",
 			address, credentials, status)
 	case address != apiclient.DefaultAddr:
-		return fmt.Sprintf("a node is configured on this machine; use --addr %s; %s", address, status)
+		return fmt.Sprintf("a node is configured on this machine; use --addr %s; if that fails, %s", address, status)
 	}
 	defaultPort := netip.MustParseAddrPort(apiclient.DefaultAddr).Port()
 	for _, l := range listening {
@@ -46,7 +46,7 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 		}
 	}
 	if text != nil {
-		return "set the node addresses with --addr; if this machine hosts a node, " + status
+		return "set the node addresses with --addr; if a node should be running on this machine, " + status
 	}
 	return "start a cluster with 'muster dev', or point --addr at an existing one"
 }

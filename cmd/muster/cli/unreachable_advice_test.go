@@ -16,7 +16,7 @@ func TestUnreachableAdvice(t *testing.T) {
 	for _, test := range []struct{ settings, listening, want string }{
 		{"", "192.0.2.1:80", "'muster dev'"},
 		{"", "192.0.2.1:7300", "--addr 192.0.2.1:7300; if it has TLS enabled, you also need credentials"},
-		{"data-dir: /d", "192.0.2.1:80", "if this machine hosts a node"},
+		{"data-dir: /d", "192.0.2.1:80", "if a node should be running on this machine"},
 		{"http-addr: n1:7300\ntls-dir: /tls", "192.0.2.1:80", "use --addr n1:7300 with credentials"},
 		{"http-addr: 0.0.0.0:8500\nadvertise-http: n1:8500", "192.0.2.1:80", "--addr n1:8500;"},
 	} {

@@ -80,10 +80,9 @@ func describeEvent(e api.ClusterEvent) string {
 		}
 		switch e.Cause {
 		case api.CauseAfterStop:
-			return fmt.Sprintf("%s; it was stopped at %s", text, cli.LocalTime(e.LastSeen))
+			return fmt.Sprintf("%s after a clean shutdown at %s", text, cli.LocalTime(e.LastSeen))
 		case api.CauseAfterCrash:
-			return fmt.Sprintf("%s; it had stopped unexpectedly and last responded at %s",
-				text, cli.LocalTime(e.LastSeen))
+			return fmt.Sprintf("%s after an unexpected shutdown (last seen at %s)", text, cli.LocalTime(e.LastSeen))
 		}
 		return text
 	case api.EventStopped:

@@ -201,7 +201,7 @@ whether to restore them. Be aware that the snapshot may contain tokens that have
 		},
 	}
 	cmd.Flags().Var(&tokens, "tokens",
-		"whether to restore the tokens in the snapshot; applies only if the cluster has no tokens of its own")
+		"whether to restore the snapshot's tokens; applies only if the cluster has no tokens of its own")
 	return cmd
 }
 
@@ -249,7 +249,7 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 			"stop the instances of any faulty version, then run 'muster rollout enable SERVICE'",
 			strings.Join(r.RolloutsDisabled, ", "))
 	}
-	return p.Print(r, fmt.Sprintf("restored %s of %s from %s (index %d)\n",
+	return p.Print(r, fmt.Sprintf("restored %s in %s from %s (index %d)\n",
 		cli.CountOf(r.Instances, "instance"), cli.CountOf(r.Services, "service"), cli.InputName(path), r.Index))
 }
 
@@ -315,8 +315,8 @@ func verifySnapshot(ctx context.Context, path string, snapshot io.Reader) (fsm.S
 }
 
 func describeSnapshot(s fsm.Summary) string {
-	return fmt.Sprintf("%s of %s at index %d of cluster %s, %s",
-		cli.CountOf(s.Instances, "instance"), cli.CountOf(len(s.Services), "service"), s.Index, s.ClusterID,
+	return fmt.Sprintf("%s in %s (cluster %s, index %d, %s)",
+		cli.CountOf(s.Instances, "instance"), cli.CountOf(len(s.Services), "service"), s.ClusterID, s.Index,
 		humanize.IBytes(uint64(s.Bytes)))
 }
 

@@ -275,7 +275,8 @@ func startExitHook(script string, args ...string) (*exitHook, error) {
 	shell.Stdin = read
 	shell.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := shell.Start(); err != nil {
-		return nil, errors.Join(fmt.Errorf("start cleanup shell: %w; try 'muster dev' instead", err), write.Close())
+		err = fmt.Errorf("failed to start the demo's cleanup process: %w; try 'muster dev' instead", err)
+		return nil, errors.Join(err, write.Close())
 	}
 	return &exitHook{shell: shell, pipe: write}, nil
 }

@@ -95,7 +95,7 @@ func (d *liveDemo) printBox(ingress string) {
 		"Shop       http://" + ingress + "/",
 		"Discover   curl " + urls[0] + "/v1/services/payments",
 		"DNS        " + DigCommand(d.cluster.Nodes[0].DNS, "payments"),
-		"Check      muster doctor --addr " + urls[0],
+		"Diagnose   muster doctor --addr " + urls[0],
 		"Nodes      " + strings.ReplaceAll(strings.Join(urls, "  "), "http://", ""),
 		"Logs       " + d.cluster.Dir,
 		"",

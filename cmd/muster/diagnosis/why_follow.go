@@ -179,7 +179,7 @@ func (f *follower) outageEvents(began time.Time, err error) []api.HistoryEvent {
 	f.isDown = true
 	problem := "the Muster cluster is unavailable: "
 	if errors.Is(err, api.ErrUnauthorized) {
-		problem = "no further events can be reported until the credentials are replaced: "
+		problem = "cannot follow events until you replace the rejected credentials: "
 	}
 	return f.clusterEvent(f.failingSince, problem+err.Error())
 }

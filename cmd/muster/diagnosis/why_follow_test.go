@@ -144,7 +144,7 @@ func TestFollowReportsAnOutageOnceAndMissesNothing(t *testing.T) {
 
 		for err, problem := range map[error]string{
 			fault.ErrNoLeader:   "the Muster cluster is unavailable: ",
-			api.ErrUnauthorized: "no further events can be reported until the credentials are replaced: ",
+			api.ErrUnauthorized: "cannot follow events until you replace the rejected credentials: ",
 		} {
 			time.Sleep(time.Second)
 			h.fail(err)

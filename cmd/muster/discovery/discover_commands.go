@@ -191,8 +191,8 @@ func showInstances(p *cli.Program, response apiclient.Response[api.DiscoverRespo
 		rows = append(rows, row[:len(header)])
 	}
 	if len(rows) == 0 {
-		p.Hintf("%s has no matching instances; use '--status any' to include unhealthy instances and the reasons",
-			response.Body.Service)
+		p.Hintf("%s has no matching instances; "+
+			"use '--status any' to include unhealthy instances and see why they are unhealthy", response.Body.Service)
 	}
 	return cli.NarrowTable(header, rows, "TAGS", "REASON") // The ID stays whole, because other commands need it.
 }

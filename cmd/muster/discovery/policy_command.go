@@ -194,13 +194,13 @@ func hintAccess(p *cli.Program, old *registry.Access, file json.RawMessage, now 
 func hintDeletedAccess(ctx context.Context, p *cli.Program, service string, old *registry.Access) {
 	switch {
 	case old.Enforced():
-		p.Hintf("the access rules (%s) were kept because they are being enforced; "+
+		p.Hintf("the access rules (%s) were not removed: enforced rules cannot be deleted; "+
 			"to allow all callers, run 'muster enforce %s off'",
 			old, service)
 	case mayBeOperator(ctx, p):
 		p.Hintf("warning: the access rules (%s) were removed", old)
 	default:
-		p.Hintf("the access rules were kept because only an operator can delete them")
+		p.Hintf("the access rules were not removed: only an operator can delete them")
 	}
 }
 

@@ -246,7 +246,7 @@ func TestRolloutProblems(t *testing.T) {
 		"only a rejected version":  {healthy: []string{"bad"}, want: "going to a rejected version: bad"},
 		"old version in a rollout": {healthy: []string{"1", "2", "canary"}, running: advancing},
 		"short pause":              {healthy: []string{"bad", "canary"}, running: paused(time.Minute)},
-		"long pause":               {running: paused(time.Hour), want: "rolled back after 1h"},
+		"long pause":               {running: paused(time.Hour), want: "undecided after 1h"},
 	} {
 		p := &registry.Policy{AutoRollout: new(registry.Duration(4 * time.Minute)), Rollouts: registry.Rollouts{
 			{Version: "1", State: registry.RolloutSkipped},

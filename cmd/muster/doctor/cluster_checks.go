@@ -110,7 +110,7 @@ func (s *survey) checkQuorum() (f findings) {
 		f.add(Warning, "", count+": writes will fail if one more voter is lost",
 			"Do not stop any nodes until all voters are available.")
 	default:
-		return f.orOK("%s is the leader; %s; node failures that can be tolerated: %d",
+		return f.orOK("leader: %s; %s; failure tolerance: %d",
 			s.cluster.Leader, count, s.cluster.FailureTolerance)
 	}
 	return f

@@ -65,17 +65,17 @@ func (s *survey) checkSyncs() (f findings) {
 		return skip("could not list expired instances")
 	}
 	for _, dead := range s.deadSyncs {
-		message := fmt.Sprintf("sync process %s stopped renewing its leases; services with expired instances: %s",
-			escape.Line(dead.owner), listOf(dead.services))
-		const advice = "Restart this 'muster sync' process. If it is still running, check its log to see why it " +
-			"cannot update the registry. If you stopped it on purpose, " +
-			"the instances that it registered will be deregistered within 10 minutes."
+		message := fmt.Sprintf("sync process %s stopped renewing the leases of its instances; "+
+			"services with expired instances: %s", escape.Line(dead.owner), listOf(dead.services))
+		const advice = "If this 'muster sync' process has stopped, restart it. " +
+			"Otherwise, check its log to see why it cannot update the registry. " +
+			"If you stopped it on purpose, its instances will be deregistered within 10 minutes."
 		f.add(Warning, "", message, advice)
 	}
 	if len(f) > maxNamedSyncs {
 		f = f[:maxNamedSyncs]
-		f.add(Warning, "", "other 'muster sync' processes have also stopped renewing their leases",
+		f.add(Warning, "", "other 'muster sync' processes have also stopped renewing the leases of their instances",
 			"Check that these processes can reach the nodes and that their tokens are valid.")
 	}
-	return f.orOK("no synced instance has an expired lease")
+	return f.orOK("no stalled sync processes found")
 }

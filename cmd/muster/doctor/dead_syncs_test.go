@@ -69,7 +69,7 @@ func TestDeadSyncsAreNamedWithTheirServices(t *testing.T) {
 
 		register("app", "", registrar.Lease())
 		register("web", "consul:alive", registrar.CopyLease())
-		wantAfterExpiry("no synced instance")
+		wantAfterExpiry("no stalled sync processes")
 
 		// A sync with many services must not hide one whose service has other healthy instances.
 		for n := range 30 {

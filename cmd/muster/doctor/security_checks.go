@@ -66,7 +66,7 @@ func (s *survey) checkCertificates() (f findings) {
 		}
 	}
 	if len(cas) == 0 {
-		return f.orOK("certificates are not in use: the cluster is insecure (no TLS or tokens)")
+		return f.orOK("the cluster is insecure: TLS and tokens are disabled")
 	}
 
 	checkCAs := func(nodesByExpiry map[time.Time][]string, what, advice string) {
@@ -104,7 +104,8 @@ func (s *survey) compareServicesCAs() (f findings) {
 		}
 		anyCA = true
 		trusted := strings.Join(own.Trusted, " and ")
-		described = append(described, fmt.Sprintf("%s signs with %s and trusts %s", n.ID, own.Issuer, trusted))
+		described = append(described,
+			fmt.Sprintf("%s issues certificates from CA %s and trusts %s", n.ID, own.Issuer, trusted))
 		for _, other := range nodes {
 			theirs := cmp.Or(other.TLS.Services, &auth.ServicesStatus{})
 			same := own.Issuer == theirs.Issuer && slices.Equal(own.Trusted, theirs.Trusted)
@@ -114,7 +115,7 @@ func (s *survey) compareServicesCAs() (f findings) {
 	}
 
 	const advice = "Copy the same services.crt and services.key to all nodes."
-	text := "the services CAs differ: " + strings.Join(described, ", ")
+	text := "the services CA differs between nodes: " + strings.Join(described, ", ")
 	switch {
 	case untrusted:
 		f.add(Failed, "", text, advice+" Until then, calls and health checks that use mTLS may fail.")

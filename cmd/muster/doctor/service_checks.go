@@ -47,8 +47,8 @@ func (s *survey) checkInstances() (f findings) {
 	}
 	if len(down) > 0 {
 		f.add(Warning, "", "services with no healthy instances: "+listOf(down),
-			fmt.Sprintf("Run 'muster why %s' to find the cause. If expired leases are the only problem, "+
-				"proxies and SDK clients continue to send traffic to the last known instances.",
+			fmt.Sprintf("Run 'muster why %s' to find the cause. Calls may still succeed: "+
+				"if the leases have merely expired, proxies and SDK clients keep using the last known instances.",
 				down[0]))
 	}
 	return f.orOK("every registered service has a healthy instance or is in maintenance")
@@ -67,8 +67,8 @@ func (s *survey) checkWeights() (f findings) {
 	if len(mixed) > 0 {
 		const problem = "instances with Consul's default weight (1) receive only 1% as much traffic " +
 			"as instances with Muster's default (100)"
-		const advice = "If this is not intended, set Weights.Passing to 100 when registering " +
-			"through the Consul API, or set the weight of the other instances to 1."
+		const advice = "If this is not intended, give all instances the same weight. Either set Weights.Passing " +
+			"to 100 when registering through the Consul API, or set the weight of the other instances to 1."
 		f.add(Warning, "", problem+"; affected services: "+listOf(mixed), advice)
 	}
 	return f.orOK("no service has a mix of instances with weight 1 (Consul's default) and 100 (Muster's default)")
@@ -126,10 +126,10 @@ func (s *survey) checkSplits() (f findings) {
 	}
 	if more := len(f) - maxNamedServices; more > 0 {
 		f = f[:maxNamedServices]
-		f.add(Warning, "", fmt.Sprintf("additional services with unfinished releases: %d", more),
+		f.add(Warning, "", fmt.Sprintf("additional splits and rollouts that need attention: %d", more),
 			"Run 'muster policy' to see all splits and automatic rollouts.")
 	}
-	return f.orOK("no unfinished releases")
+	return f.orOK("no splits or rollouts need attention")
 }
 
 // rolloutProblem returns empty strings if the automatic rollouts of a service need no attention. The
@@ -155,7 +155,7 @@ func rolloutProblem(p *registry.Policy, all []*registry.Instance, running api.Ro
 			fmt.Sprintf("Deploy an accepted version or a fix. If the rollback was a mistake, "+
 				"run 'muster rollout promote %s VERSION'.", p.Service)
 	case running.Progress != nil && running.Warning != "" && age > p.RolloutDuration():
-		return fmt.Sprintf("the rollout of version %s has been neither promoted nor rolled back after %s: %s",
+		return fmt.Sprintf("the rollout of version %s is still undecided after %s: %s",
 				running.Version, registry.Duration(age.Round(time.Second)), running.Warning),
 			fmt.Sprintf("Run 'muster why %s' to see what happened to the instances.", p.Service)
 	case len(accepted) > 1 && p.Rollouts.Running() == nil:

@@ -180,7 +180,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 		"address or network of a load balancer whose X-Forwarded-For header is trusted; can be repeated")
 	flags.Var((*cli.DomainNames)(&c.AllowedHosts), "allowed-host", cli.AllowedHostHelp)
 	flags.StringSliceVar(&c.Join, "join", nil,
-		"gossip addresses of the nodes to join; a new node joins a cluster only through these addresses")
+		"gossip addresses of the nodes to join; a new node joins only the cluster that these nodes belong to")
 	flags.IntVar(&c.BootstrapExpect, "bootstrap-expect", 0,
 		"form a new cluster once this many voters have discovered each other (default 1 if --join is not set)")
 	flags.BoolVar(&c.NonVoter, "nonvoter", false, "join as a read replica")

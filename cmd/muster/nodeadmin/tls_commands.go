@@ -41,7 +41,7 @@ func (f *tlsFlags) addTo(cmd *cobra.Command, defaultCluster string) {
 			"each HOST is a hostname or IP address that clients connect to; can be repeated")
 	flags.StringVar(&f.cluster, "cluster", "", "cluster name to put in the certificates (default "+defaultCluster+")")
 	flags.Var((*cli.Lifetime)(&f.expires), "expires",
-		"certificate lifetime (default 90d for operators, and until the CA expires for nodes)")
+		"certificate lifetime (default 90d for operator certificates; node certificates expire with the CA)")
 }
 
 // subjects validates the flags, and returns who gets a certificate.
@@ -129,7 +129,7 @@ func describeDirectories(p *cli.Program, dir string, subjects []auth.Subject) er
 		{filepath.Join(dir, auth.CAKeyFile), "CA key, needed only by 'muster tls issue'; keep it off the nodes", ""},
 	}
 	for _, s := range subjects {
-		use := "pass as --tls-dir to the CLI; grants all permissions"
+		use := "operator credentials with all permissions; pass as --tls-dir to the CLI"
 		if s.Role == auth.RoleNode {
 			use = "pass as --tls-dir to node " + s.Name
 		}
@@ -159,15 +159,16 @@ func tlsIssue(p *cli.Program) *cobra.Command {
 		Use:   "issue (--node NAME[=HOST,...] | --operator NAME | --services)",
 		Short: "Issue or renew a certificate",
 		Long: `Issue a new certificate and private key for a node or an operator. The files are written to DIR/NAME,
-where DIR is the value of --dir. To renew a node's certificate for the same hosts, use --node NAME and omit =HOST.
+where DIR is the value of --dir. For a new node, pass --node NAME=HOST. To renew a node's certificate for the same
+hosts, pass just --node NAME.
 
 The command also copies the current ca.crt from DIR to DIR/NAME. For a node, it copies gossip.keys, services.crt and
 services.key as well. Nothing is written if the node would be unable to start with the new files.
 
 A running node picks up the new files within a second. The old certificate remains valid until it expires.
 
-Use --services when you rotate the CA that signs service certificates. This flag does not issue a certificate. It copies
-services.crt and services.key from --dir into every node's directory.`,
+With --services, the command copies services.crt and services.key from DIR into every node's directory. Use this flag
+when you rotate the CA that signs service certificates. The flag itself does not issue a certificate.`,
 		Example: `  muster tls issue --dir pki --node n4=10.0.0.4
   muster tls issue --dir pki --node n1 --node n2 --node n3
   muster tls issue --dir pki --operator anna --expires 24h`,
@@ -195,7 +196,7 @@ services.crt and services.key from --dir into every node's directory.`,
 			for _, s := range subjects {
 				certificate, err := ca.Issue(s)
 				if errors.Is(err, auth.ErrHostsRequired) {
-					return fmt.Errorf("%w with --node %s=HOST", err, s.Name)
+					return fmt.Errorf("%w; use --node %s=HOST", err, s.Name)
 				}
 				if err != nil {
 					return err
@@ -207,7 +208,7 @@ services.crt and services.key from --dir into every node's directory.`,
 			return nil
 		},
 	}
-	f.addTo(cmd, "the CA's cluster name")
+	f.addTo(cmd, "the name stored in the CA certificate")
 	cmd.Flags().StringArrayVar(&f.operators, "operator", nil,
 		"`NAME` of an operator to issue a certificate for; can be repeated")
 	cmd.Flags().BoolVar(&services, "services", false,

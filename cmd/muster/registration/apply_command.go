@@ -106,20 +106,21 @@ func explainConflicts(conflicts []files.Conflict) error {
 
 // howToTakeOver returns indented lines that explain how an entry can replace the instance it conflicts with.
 func howToTakeOver(c files.Conflict) []string {
-	deregister := fmt.Sprintf("run 'muster deregister %s %s' and apply again", c.Other.Service, c.Other.ID)
+	deregister := fmt.Sprintf("run 'muster deregister %s %s', then run 'muster apply' again",
+		c.Other.Service, c.Other.ID)
 	if c.Other.Lease != nil {
-		return []string{"  to take it over, stop the process that sends its heartbeats, then " + deregister}
+		return []string{"  to take over this instance, stop the process that sends its heartbeats, " + deregister}
 	}
-	withoutGap := fmt.Sprintf("rerun the original 'muster register' command with --meta %s=%s and apply again",
-		registrar.OwnerKey, c.Entry.Instance.Metadata[registrar.OwnerKey])
+	withoutGap := fmt.Sprintf("rerun the original 'muster register' command with --meta %s=%s, "+
+		"then run 'muster apply' again", registrar.OwnerKey, c.Entry.Instance.Metadata[registrar.OwnerKey])
 	if c.IsBetweenFiles() {
-		withoutGap = "remove the instance from its current owner's file, " +
-			"then apply the old and new owners' files together with --prune"
+		withoutGap = "remove the instance from the file that currently owns it, " +
+			"then apply both files together with --prune"
 	}
 	if c.Other.ID != c.Entry.Instance.ID {
-		withoutGap = fmt.Sprintf("set the entry's id to %s, then %s", c.Other.ID, withoutGap)
+		withoutGap = fmt.Sprintf("set the entry's id to %s, %s", c.Other.ID, withoutGap)
 	}
-	return []string{"  to take it over, " + deregister, "  or, to avoid a gap in discovery, " + withoutGap}
+	return []string{"  to take over this instance, " + deregister, "  or, to avoid a gap in discovery, " + withoutGap}
 }
 
 // readFiles returns the errors of all files together.

@@ -1,7 +1,6 @@
 package registration
 
 import (
-	"cmp"
 	"fmt"
 	"strings"
 
@@ -45,9 +44,12 @@ check itself produces a different result.`,
 
 func showStatus(response apiclient.Response[registry.Instance]) string {
 	i := response.Body
-	status := cmp.Or(cli.StatusOf(&i), "out of maintenance (the instance is not currently registered)")
+	status := "no longer in maintenance, but it is not currently registered"
+	if current := cli.StatusOf(&i); current != "" {
+		status = "now " + current
+	}
 	if host := i.Maintenance.Host; host != "" {
 		status += " via host " + host
 	}
-	return fmt.Sprintf("%s %s is now %s (index %d)\n", i.DisplayService(), i.ID, status, response.Index)
+	return fmt.Sprintf("%s %s is %s (index %d)\n", i.DisplayService(), i.ID, status, response.Index)
 }

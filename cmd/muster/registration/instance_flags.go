@@ -42,7 +42,8 @@ func (r *registrationFlags) addTo(flags *pflag.FlagSet) {
 	flags.DurationVar(&r.ttl, "ttl", 0,
 		"lease TTL; the instance becomes unhealthy after this long without a heartbeat (default no lease)")
 	flags.DurationVar(&r.deregisterAfter, "deregister-after", 0,
-		"deregister the instance this long after its lease expires (default never, or 72h with --keep)")
+		"deregister the instance this long after its lease expires "+
+			"(default 72h if --keep sends the heartbeats, otherwise never)")
 	flags.StringVar(&r.checkHTTP, "check-http", "",
 		"URL path for an HTTP health check, such as /health")
 	flags.StringVar(&r.checkHTTPS, "check-https", "",

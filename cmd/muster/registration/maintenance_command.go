@@ -67,8 +67,8 @@ this wait. To use --host, your token must have write permission on the reserved 
 							"host names are not resolved, so use the address shown by 'muster discover'")
 					}
 					instances := cli.CountOf(r.Body.Instances, "instance")
-					return fmt.Sprintf("maintenance for host %s is now %s, affecting %s (index %d)\n%s",
-						r.Body.Host, last, instances, r.Body.Index, cli.ShowDrain(r.Body.DrainResult))
+					return fmt.Sprintf("host maintenance is now %s for %s at %s (index %d)\n%s",
+						last, instances, r.Body.Host, r.Body.Index, cli.ShowDrain(r.Body.DrainResult))
 				}
 				call := apiclient.SetHostMaintenance(strings.Trim(host, "[]"), m, drain)
 				return cli.Send(cmd.Context(), p, call, show)

@@ -106,8 +106,8 @@ func (r keptRegistration) reportProblems(ctx context.Context, outlast bool) {
 		case status.State == client.Superseded && !outlast:
 			return // The caller reports it.
 		case status.State == client.Superseded:
-			fmt.Fprintf(r.stderr, "muster: %s; "+
-				"the application will keep running unregistered until the other process exits\n", status.Err)
+			fmt.Fprintf(r.stderr, "muster: %s; the application keeps running, "+
+				"and will be registered again when the newer process exits\n", status.Err)
 		case status.Err != nil && !failing:
 			fmt.Fprintf(r.stderr, "muster: failed to renew registration of %s %s, retrying: %s\n",
 				i.DisplayService(), i.ID, cli.ErrorMessage(status.Err))

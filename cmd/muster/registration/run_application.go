@@ -159,7 +159,8 @@ func (r *runFlags) announce(p *cli.Program, config proxy.Config) {
 		fmt.Fprintf(p.Stderr, "muster: %s\n", r.describeAdmission())
 	case r.withIdentity && !acceptsMTLS:
 		fmt.Fprintf(p.Stderr, "muster: callers connect to port %d in plaintext; "+
-			"to use mTLS, add --forward, or add --mtls if the application terminates mTLS itself\n", r.instance.Port)
+			"to have Muster terminate mTLS, add --forward; if the application terminates mTLS itself, add --mtls\n",
+			r.instance.Port)
 	}
 	if r.portForChild != 0 {
 		fmt.Fprintf(p.Stderr, "muster: the application must listen on port %d (available as $PORT)\n",

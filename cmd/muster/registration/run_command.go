@@ -57,54 +57,54 @@ To register an application that is already running, omit COMMAND. To run a worke
 calls, omit --port. In that case, no instance is registered.
 
 The instance is registered once its port accepts TCP connections, and is marked unhealthy while the port refuses
-them. If the application has no TCP port, use --watch-port=false. If another process is already serving as the same
-instance, this command takes over the registration only after COMMAND starts listening.
+them. If the application has no TCP port, use --watch-port=false. If another process has already registered the same
+instance, 'muster run' takes over the registration only after the application starts listening.
 
-Startup is complete when the instance is healthy. If the registry is down, it is enough for the application's port to
-be open. If automatic rollouts are enabled, startup also waits for the version to be accepted, so a bad version halts
-the deployment. See 'muster rollout enable --help'.
+Startup is complete when the instance is healthy. If the registry is down, startup is complete when the application's
+port opens. If automatic rollouts are enabled, startup also waits for the version to be accepted, so a bad version
+halts the deployment. See 'muster rollout enable --help'.
 
 Under systemd with Type=notify, 'systemctl restart' waits for startup to complete. For other supervisors, set
 --ready-addr and point an HTTP readiness probe at that address. The endpoint returns 503 during startup, and then 200
 for as long as the application's port is open. Do not use the endpoint for other probes: a TCP probe always passes,
 and a liveness probe would kill a canary that is waiting to be accepted.
 
-Signals are forwarded to the application. Before forwarding SIGTERM or SIGINT, the command deregisters the instance
+Signals are forwarded to the application. Before forwarding SIGTERM or SIGINT, 'muster run' deregisters the instance
 and waits for clients to acknowledge the change. --drain limits this wait. Some callers, such as Traefik and DNS
 clients, cannot acknowledge changes; use --shutdown-delay to give them extra time. On Linux, the application never
-outlives this command.
+outlives 'muster run'.
 
-The command exits with the same status or signal as the application. The status is 127 if COMMAND is not found and
+'muster run' exits with the same status or signal as the application. The status is 127 if COMMAND is not found and
 126 if it cannot be executed. If a registered application exits unexpectedly (without receiving SIGTERM or SIGINT),
 run 'muster why' to see how it exited.
 
-When it runs as PID 1 in a container, the command also reaps orphaned processes. PID 1 cannot terminate itself with a
-signal, so if a signal kills the application, the command exits with 128 plus the signal number.
+When it runs as PID 1 in a container, 'muster run' also reaps orphaned processes. PID 1 cannot terminate itself with a
+signal, so if a signal kills the application, 'muster run' exits with 128 plus the signal number.
 
-With --proxy, the application can call other services by name, as in http://payments/charge. The command runs a proxy
-until the application exits; see 'muster proxy --help'. In the application's environment, the command sets http_proxy
+With --proxy, the application can call other services by name, as in http://payments/charge. A proxy runs
+until the application exits; see 'muster proxy --help'. In the application's environment, 'muster run' sets http_proxy
 and HTTP_PROXY, and adds localhost to no_proxy and NO_PROXY. For Java, it extends JAVA_TOOL_OPTIONS. For Node.js, it
 sets NODE_USE_ENV_PROXY unless https_proxy is set.
 
-With --identity, the command obtains a certificate for the service, and the proxy uses mTLS for outbound calls. If
+With --identity, 'muster run' obtains a certificate for the service, and the proxy uses mTLS for outbound calls. If
 the cluster refuses to issue the certificate, the application is not started. On Linux, only root and the user
-running COMMAND can connect to a proxy that has an identity.
+running the application can connect to a proxy that has an identity.
 
 With --identity-dir, the certificate files are written to that directory before the application starts. If the
 application uses them to terminate mTLS itself, add --mtls.
 
-With --forward, this command listens on --port in place of the application. It accepts only mTLS, applies the access
-rules enabled by 'muster enforce', and forwards each connection to the application. The command probes the
-application's port only until it opens, and resumes probing if the application refuses a connection.
+With --forward, 'muster run' listens on --port in place of the application. It accepts only mTLS, applies the access
+rules enabled by 'muster enforce', and forwards each connection to the application. It stops probing the application's
+port once the port is open, and starts again if the application refuses a connection.
 
 On Linux, --forward adds two safeguards. First, forwarded connections use the machine's network address as their
 source, because many applications trust connections from 127.0.0.1. Second, startup fails if the application also
-listens on a non-loopback address, because callers could use that address to bypass mTLS. With --allow-plain, this is
-only a warning until access rules are enforced.
+listens on a non-loopback address, because callers could use that address to bypass mTLS. With --allow-plain,
+'muster run' prints a warning instead, unless access rules are enforced.
 
-Use port 0 to run several versions on one machine with the same flags. If the port in --port or --forward is 0, the
-command picks a free port between 20000 and 29999, and the application must listen on the port given in $PORT. On
-Linux, each version keeps its client-facing port across restarts if that port is still free.
+Use port 0 to run several versions on one machine with the same flags. If the port in --port or --forward is 0,
+'muster run' picks a free port between 20000 and 29999, and the application must listen on the port given in $PORT. On
+Linux, a restarted version registers the same port as before if that port is still free.
 
 Port 0 also works for outbound connections. With --proxy-tcp 0=postgres, the application must connect to 127.0.0.1 on
 the port given in $POSTGRES_PORT.`,
@@ -153,8 +153,8 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.Lookup("ttl").Usage = "lease TTL; the instance becomes unhealthy after this long without a heartbeat"
 	settings.Lookup("deregister-after").Usage = "deregister the instance this long after its lease expires " +
 		"(default 72h)"
-	settings.Lookup("port").Usage = "port that clients connect to, or 0 to pick a free port; " +
-		"if omitted, the application is not registered"
+	settings.Lookup("port").Usage = "port that clients connect to (0 picks a free port); " +
+		"omit this flag to run the application without registering it"
 	settings.Lookup("zone").Usage = "zone that the instance runs in; the proxy prefers instances in this zone"
 	settings.BoolVar(&r.watchPort, "watch-port", true,
 		"keep the instance in discovery only while its port accepts TCP connections")

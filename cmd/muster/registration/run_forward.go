@@ -58,8 +58,8 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 	isIP := net.ParseIP(instanceAddress) != nil
 	needed := loopbackFor(instanceAddress)
 	if isIP && needed.Is4() != application.Addr().Is4() {
-		return cli.Usagef("--forward %s and instance address %s must use the same IP version; "+
-			"otherwise, the application could mistake remote callers for local ones; use --forward %s",
+		return cli.Usagef("--forward %s and instance address %s use different IP versions, "+
+			"so remote callers could appear local to the application; use --forward %s",
 			application, instanceAddress, netip.AddrPortFrom(needed, application.Port()))
 	}
 	return nil
@@ -67,17 +67,18 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 
 // describeAdmission says which callers get in through the forwarder.
 func (r *runFlags) describeAdmission() string {
-	text := fmt.Sprintf("port %d accepts only mTLS (use --allow-plain to also accept plaintext during a migration); "+
-		"any service may connect unless access rules are enforced for %s",
+	text := fmt.Sprintf("port %d accepts only mTLS (use --allow-plain to also accept plaintext during a migration)\n"+
+		"muster: any service may connect unless access rules are enforced for %s",
 		r.instance.Port, r.service)
 	if r.allowPlain {
-		text = fmt.Sprintf("port %d accepts both mTLS and plaintext (--allow-plain); "+
-			"anyone may connect unless access rules are enforced for %s; "+
-			"mTLS is still required if the application serves TLS itself or uses a server-first protocol",
+		text = fmt.Sprintf("port %d accepts both mTLS and plaintext (--allow-plain)\n"+
+			"muster: anyone may connect unless access rules are enforced for %s\n"+
+			"muster: callers without mTLS cannot connect if the application serves TLS itself "+
+			"or uses a server-first protocol",
 			r.instance.Port, r.service)
 	}
 	if proxy.ForwardsFromLoopback {
-		text += "; warning: on this platform, all callers appear to come from loopback, " +
+		text += "\nmuster: warning: on this platform, all callers appear to come from loopback, " +
 			"so the application must not trust loopback connections"
 	}
 	return text

@@ -31,7 +31,7 @@ func (r *runFlags) chooseFreePorts(ctx context.Context, flags *pflag.FlagSet) (e
 		r.forward = host + ":" + strconv.Itoa(r.portForChild)
 	}
 	if r.portForChild != 0 && len(r.command) == 0 {
-		return cli.Usagef("port 0 (pick a free port) requires a command to run; " +
+		return cli.Usagef("port 0 can be used only when 'muster run' starts the application; " +
 			"if the application is already running, specify its port")
 	}
 	return nil

@@ -27,7 +27,7 @@ func (r *runFlags) restrictToOwnUsers(config *proxy.Config) error {
 	case errors.Is(err, errors.ErrUnsupported):
 		return nil
 	case err != nil:
-		return fmt.Errorf("the proxy cannot identify connecting users: %w; allow AF_NETLINK "+
+		return fmt.Errorf("the proxy cannot determine which local user opened a connection: %w; allow AF_NETLINK "+
 			"(for example, in the systemd unit's RestrictAddressFamilies), or %s", err, sharedProxyAdvice)
 	}
 	users := &ownUsers{known: map[int]bool{0: true, os.Geteuid(): true}, searchedAt: map[int]time.Time{}}

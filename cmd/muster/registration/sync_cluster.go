@@ -22,7 +22,7 @@ func syncCluster(p *cli.Program) *cobra.Command {
 	var f clusterFlags
 	cmd := &cobra.Command{
 		Use:   "cluster NAME",
-		Short: "Make services at another site available for calls and failover",
+		Short: "Import services from another site, to call them or fail over to them",
 		Long: `Make services at another site available to local callers. Whenever a service has no healthy local
 instance, this command copies the service's remote instances into the local Muster cluster. Callers then connect to
 those instances directly.
@@ -146,14 +146,15 @@ func describeStatus(s cluster.Status, site string) string {
 	remote := fmt.Sprintf("%s in %s", cli.CountOf(s.Remote, "instance"), site)
 	switch s.State {
 	case cluster.CanFailOver:
-		return fmt.Sprintf("%s is served locally and can fail over to %s", s.Service, remote)
+		return fmt.Sprintf("%s has healthy local instances and can fail over to %s", s.Service, remote)
 	case cluster.NoFallback:
-		return fmt.Sprintf("%s is served locally but cannot fail over: no instances are available in %s",
+		return fmt.Sprintf("%s has healthy local instances but cannot fail over: no instances are available in %s",
 			s.Service, site)
 	case cluster.Refused:
-		return fmt.Sprintf("%s cannot fail over: none of its instances in %s can be copied", s.Service, site)
+		return fmt.Sprintf("%s cannot fail over: none of its instances in %s can be registered in this cluster",
+			s.Service, site)
 	case cluster.Copied:
-		return fmt.Sprintf("%s has no healthy local instances and is served by %s", s.Service, remote)
+		return fmt.Sprintf("%s has no healthy local instances; its traffic goes to %s", s.Service, remote)
 	case cluster.Down:
 		return fmt.Sprintf("%s has no healthy instances locally or in %s; check the service name", s.Service, site)
 	default:

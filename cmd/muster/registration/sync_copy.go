@@ -17,16 +17,16 @@ import (
 )
 
 const copyHelp = `
-If the server at --from becomes unavailable, the copied instances stay registered. If the sync process itself stops,
-they remain in discovery until their leases expire, which takes up to 15 minutes.
+If the server at --from becomes unavailable, the copied instances remain discoverable. If the sync process itself
+stops, they remain discoverable only until their leases expire, which takes up to 15 minutes.
 
 For redundancy, you can run two identical sync processes side by side. Processes that read from different datacenters
-or clusters must use different values for NAME.`
+or clusters must use different NAME arguments.`
 
 func syncConsul(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "consul NAME",
-		Short: "Continuously copy services from Consul",
+		Short: "Sync services from Consul into Muster",
 		Long: `Copy service instances and their health from Consul into Muster. The command never writes to Consul.
 The Consul token requires service:read and node:read.
 
@@ -57,7 +57,7 @@ const localConsul = "http://127.0.0.1:8500"
 func syncKubernetes(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "kubernetes NAME",
-		Short: "Continuously copy the Pods of labeled Kubernetes Services",
+		Short: "Sync the Pods behind labeled Kubernetes Services into Muster",
 		Long: `Register the Pods behind Kubernetes Services as instances in Muster. The command syncs every Service
 that has a muster.service label, in all namespaces. It reads these labels:
 
@@ -80,7 +80,7 @@ service account. It does not read kubeconfig files.
 	}
 	return copyCommand(p, cmd, copySource{
 		kind:            registrar.Kubernetes,
-		servicesHelp:    "default all labeled Services",
+		servicesHelp:    "default all Services that have a muster.service label",
 		fromHelp:        "required when not running in a Pod",
 		defaultServices: auth.Patterns{auth.AllServices},
 		defaultFrom:     func() remote.Config { return kubernetes.InPod(p.Getenv) },

@@ -34,7 +34,7 @@ func syncDocker(p *cli.Program) *cobra.Command {
 	var f dockerFlags
 	cmd := &cobra.Command{
 		Use:   "docker",
-		Short: "Keep labeled Docker or Podman containers registered",
+		Short: "Sync labeled Docker or Podman containers into Muster",
 		Long: `Register every container that has a muster.service label, and keep the registrations up to date. The
 command reads these labels:
 
@@ -87,8 +87,8 @@ func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.StringVar(&f.address, "address", "",
 		"address that callers use to reach this host (defaults to the local address used to reach the cluster)")
 	settings.StringVar(&f.hostName, "host-name", "",
-		"name of this container engine, recorded as the owner of the registered instances; "+
-			"must be unique among the engines on a host (defaults to the engine's host name)")
+		"host name to record as the owner of the registered instances; if a host runs several container engines, "+
+			"give each one a different name (defaults to the host name that the engine reports)")
 }
 
 // identify sets the name and the address of an engine, unless flags have set them.

@@ -97,8 +97,8 @@ func showEnabled(policy *registry.Policy) string {
 
 // showStep describes a running rollout.
 func showStep(r api.Rollout) string {
-	return fmt.Sprintf("%s %s: step %d of 2 in a %s rollout, receiving %g%% of traffic",
-		r.Service, r.Version, r.Progress.Step, r.Progress.Duration, r.Share)
+	return fmt.Sprintf("%s %s is receiving %g%% of traffic (%s rollout, step %d of 2)",
+		r.Service, r.Version, r.Share, r.Progress.Duration, r.Progress.Step)
 }
 
 func showClock(p *api.RolloutProgress) string {
@@ -137,7 +137,7 @@ func showWarning(r api.Rollout) string {
 func Verdict(r api.Rollout) string {
 	verdict := r.State.Label()
 	if r.State == registry.RolloutSkipped {
-		verdict = "accepted without a comparison"
+		verdict = "accepted without a baseline comparison"
 	}
 	return paragraph(fmt.Sprintf("%s %s was %s:", r.Service, r.Version, verdict)) + "  " + paragraph(r.Message)
 }

@@ -34,15 +34,16 @@ func rolloutEnable(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "enable SERVICE",
 		Short: "Start a rollout whenever a new version of a service becomes healthy",
-		Long: `Enable automatic rollouts, or change their duration. The versions that are currently running are accepted
-and form the baseline. An instance's version is taken from its 'version' metadata key.
+		Long: `Enable automatic rollouts, or change their duration. The versions that are running now become the
+baseline. An instance's version is taken from its 'version' metadata key.
 
 From then on, a rollout starts as soon as a new version has a healthy instance. The new version, called the canary,
 receives at most 5% of traffic for the first quarter of the rollout. After that, the limit is lifted. The canary is
-rolled back if it crashes, fails more often than the baseline, or is twice as slow as the baseline.
+rolled back if it crashes, fails more often than the baseline, or is twice as slow as the baseline. Otherwise, it is
+accepted and becomes part of the baseline.
 
-Muster does not start or stop instances. However, 'muster run' and the SDK do not report a canary instance as ready
-until its version is accepted. A deployment tool that waits for readiness therefore stops deploying a bad version.
+Muster does not start or stop instances; your deployment tool does. 'muster run' and the SDK report a canary instance
+as ready only after its version is accepted. If the tool waits for readiness, a bad version halts the deployment.
 
 The command sets auto_rollout in the service's policy. It fails if the service has a manual split.`,
 		Example:           "  muster rollout enable payments",
@@ -102,8 +103,8 @@ their version to be accepted before they report that they are ready.`,
 				}
 				for _, r := range s.Policy.Rollouts {
 					if !r.State.Accepted() && s.Healthy[r.Version] > 0 {
-						p.Hintf("warning: version %q was not accepted but will now receive its full share of traffic",
-							r.Version)
+						p.Hintf("warning: version %q has not passed a rollout, "+
+							"but its traffic will no longer be limited", r.Version)
 					}
 				}
 				return setAutoRollout(cmd.Context(), p, s.Policy, 0, func(*registry.Policy) string { return text })
@@ -155,9 +156,9 @@ func rolloutStatus(p *cli.Program) *cobra.Command {
 		Long: `Show the progress of a version's rollout until the version is accepted or rejected. If no version is
 given, follow the latest rollout. The command is read-only, so interrupting it does not affect the rollout.
 
-The command first waits for the version to have a healthy instance, even if the version has already been accepted.
---timeout limits only this initial wait. Once the rollout is running, the command waits indefinitely, even during a
-cluster outage.
+The command first waits for the version to have a healthy instance. If the version was accepted earlier, the command
+exits as soon as it finds such an instance. --timeout limits only this initial wait. Once the rollout is running, the
+command waits indefinitely, even during a cluster outage.
 
 The exit status is 0 if the version is accepted, 1 if it is rejected, 3 if automatic rollouts are disabled, and 8 if the
 command times out or is interrupted.

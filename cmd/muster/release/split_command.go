@@ -100,7 +100,7 @@ func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares regist
 	maps.Copy(next.Split, s.Policy.Split)
 	maps.Copy(next.Split, shares)
 	if err := new(next.Normalize()).Validate(); err != nil {
-		return fmt.Errorf("%w; the resulting split would be %s; add --clear to remove the existing shares",
+		return fmt.Errorf("%w; the resulting split would be %s; add --clear to discard the existing traffic split",
 			err, escape.Line(next.Split.String()))
 	}
 	call := apiclient.SetPolicy(next, cli.PolicyAckTimeout)
@@ -112,11 +112,14 @@ func addShares(ctx context.Context, p *cli.Program, s cli.Service, shares regist
 			}
 		}
 		p.HintIneffectiveShares(s, r.Body.Split)
-		return fmt.Sprintf("the split of %s is %s (index %d)\n%s",
-			next.Service, cmp.Or(r.Body.Split.String(), "removed"), r.Index, cli.ShowDrain(r.Body.DrainResult))
+		change := "removed the traffic split for " + next.Service
+		if split := r.Body.Split.String(); split != "" {
+			change = fmt.Sprintf("set the traffic split for %s to %s", next.Service, split)
+		}
+		return fmt.Sprintf("%s (index %d)\n%s", change, r.Index, cli.ShowDrain(r.Body.DrainResult))
 	})
 	if len(s.Policy.Split) > 0 && hasSeveralVersions(s.Instances) {
-		return cli.HintIf(err, fault.ErrConflict, "add --clear to replace the existing shares")
+		return cli.HintIf(err, fault.ErrConflict, "add --clear to discard the existing traffic split")
 	}
 	return err
 }

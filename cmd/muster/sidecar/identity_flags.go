@@ -33,8 +33,8 @@ type IdentityFlags struct {
 // AddTo adds --identity-dir and --identity-socket.
 func (f *IdentityFlags) AddTo(flags *pflag.FlagSet) {
 	flags.StringVar(&f.Dir, "identity-dir", "",
-		"directory in which to store tls.crt, tls.key and ca.crt, for other processes to read and for reuse "+
-			"after a restart (defaults to a location in systemd's $CACHE_DIRECTORY, if set)")
+		"directory for tls.crt, tls.key and ca.crt; other processes can read the files, and they are reused "+
+			"after a restart (defaults to a directory under systemd's $CACHE_DIRECTORY, if set)")
 	flags.StringVar(&f.socket, "identity-socket", "",
 		"`path` of a Unix socket on which to serve the certificate over the SPIFFE Workload API")
 }

@@ -40,7 +40,7 @@ func (f *ProxyFlags) AddTo(flags *pflag.FlagSet, prefix, listen string) {
 	f.Prefix = prefix
 	f.flags = flags
 	flags.StringVar(&f.listen, prefix+"listen", listen,
-		"proxy listen address; on a non-loopback address, the proxy forwards only to registered services")
+		"proxy listen address; if it is not a loopback address, the proxy forwards only to registered services")
 	flags.StringSliceVar(&f.TCP, prefix+"tcp", nil,
 		"forward TCP connections on a local port to a service, given as `[HOST:]PORT=SERVICE`; can be repeated")
 	flags.StringVar(&f.metricsAddr, prefix+"metrics-addr", "",

@@ -42,15 +42,15 @@ export function cluster(view) {
 
 function survival(c) {
   const voters = votersOf(c);
-  const has = n => `No. It has ${n} of ${count(voters.length, 'node')} available and needs ${quorumOf(c)} for quorum.`;
+  const has = n => `No. ${n} of ${count(voters.length, 'node')} ${n === 1 ? 'is' : 'are'} available, and quorum requires ${quorumOf(c)}.`;
   if (nodeIsDown()) return 'Unknown. Try another node.';
   if (!c.leader) {
     const running = voters.filter(responds).length;
-    return running < quorumOf(c) ? has(running) : 'Unknown. It has no leader.';
+    return running < quorumOf(c) ? has(running) : 'Unknown. The cluster has no leader.';
   }
   if (c.failure_tolerance === 1) return 'Yes, it can lose one node.';
   if (c.failure_tolerance > 1) return `Yes, it can lose ${c.failure_tolerance} nodes.`;
-  if (voters.length < 3) return `No. It needs at least 3 voters but has only ${voters.length}.`;
+  if (voters.length < 3) return `No. The cluster needs at least 3 voters but has only ${voters.length}.`;
   return has(voters.filter(isHealthyVoter).length);
 }
 
@@ -60,15 +60,15 @@ function questionsWithoutLeader(c, events) {
   return [
     ['When was the leader lost?', c.leader_since &&
       [exactClock(c.leader_since), '.', last && ` The last leader was ${last.node}, in term ${last.term}.`]],
-    ['What still works?', state.watching ? `Discovery still serves ${known}. Writes are unavailable.` :
+    ['What still works?', state.watching ? `Service discovery still works, using ${known}. Writes are unavailable.` :
       `${nodeName()} cannot serve reads or writes until it catches up with a leader.`],
     ['What should I do?', adviceWithoutLeader(c)],
   ];
 }
 
 const questionsWithLeader = (c, events) => [
-  ['What is wrong?', c.nodes.map(nodeProblem).filter(Boolean).join(' ')],
-  ['Are writes available?', c.writes.reason && `${c.writes.available ? 'Yes' : 'No'}. ${sentence(c.writes.reason)}`],
+  ['Which nodes need attention?', c.nodes.map(nodeProblem).filter(Boolean).join(' ')],
+  ['Is the cluster accepting writes?', c.writes.reason && `${c.writes.available ? 'Yes' : 'No'}. ${sentence(c.writes.reason)}`],
   ['Can it survive a zone failure?', c.failure_tolerance > 0 && zoneAnswer(c)],
   ['Do all nodes have the same data?', c.nodes.length > 1 && stateAnswer(c)],
   ['Is the leader stable?', events ? stabilityAnswer(c, events) : maySeeEvents() && '…'],
@@ -88,7 +88,7 @@ function nodeProblem({id, health, health_since: since, problem}) {
 
 function zoneAnswer(c) {
   const voters = c.nodes.filter(isHealthyVoter);
-  if (voters.some(node => !node.zone)) return 'Unknown. Start each node with --zone to find out.';
+  if (voters.some(node => !node.zone)) return 'Unknown. Not all nodes have a zone. Set --zone on each node.';
   const zones = Map.groupBy(voters, node => node.zone);
   const critical = [...zones].find(([, nodes]) => nodes.length > c.failure_tolerance);
   if (critical) return ['No. ', names(critical[1]), ` are in ${critical[0]}. Losing that zone would break quorum.`];
@@ -100,14 +100,14 @@ function stateAnswer(c) {
   if (!check) return 'Not compared yet. The nodes compare their state every 10 s.';
   const when = `Last compared ${duration(now() - Date.parse(check.time))} ago, at log index ${number(check.index)}.`;
   const missing = votersOf(c).filter(node => !check.nodes.includes(node.id));
-  return missing.length ? ['Not confirmed for ', names(missing), `. ${when}`] : `Yes. ${when}`;
+  return missing.length ? ['Unknown. The last comparison did not include ', names(missing), `. ${when}`] : `Yes. ${when}`;
 }
 
 function stabilityAnswer(c, events) {
   const elections = events.filter(event => event.type === 'leader_elected' && now() - Date.parse(event.time) < DAY);
   // The events begin with the start of the node that has run longest.
-  const coversDay = c.nodes.some(node => now() - Date.parse(node.started_at) >= DAY);
-  const period = coversDay ? 'in the last 24 hours' : 'since the longest-running node started';
+  const uptime = Math.max(...c.nodes.map(node => node.started_at ? now() - Date.parse(node.started_at) : 0));
+  const period = `in the last ${uptime >= DAY ? '24 hours' : duration(uptime)}`;
   const lost = elections.filter(event => event.cause === 'lost').length;
   return [
     lost > MAX_LOST_LEADERS ? 'No. ' : 'Yes. ',
@@ -119,8 +119,8 @@ function stabilityAnswer(c, events) {
 function diskAnswer(nodes) {
   const spare = node => (node.disk_free ?? 0) - (node.disk_reserve ?? 0);
   const [least] = nodes.toSorted((a, b) => spare(a) - spare(b));
-  return least && `${spare(least) > 0 ? 'Yes' : 'No'}. ${least.id} has the least free space (${bytes(least.disk_free)}). ` +
-    `It rejects new writes when less than ${bytes(least.disk_reserve)} is free.`;
+  return least && `${spare(least) > 0 ? 'Yes' : 'No'}. Free space is lowest on ${least.id}, at ${bytes(least.disk_free)}. ` +
+    `That node rejects new writes when less than ${bytes(least.disk_reserve)} is free.`;
 }
 
 function versionAnswer(nodes) {
@@ -140,15 +140,15 @@ function certificateAnswer(c) {
   }
   // The CAs come first, because a certificate that ends with its CA can't be renewed.
   const [first] = [
-    ...nodes.map(({id, tls}) => ({name: `The CA of ${id}`, expiry: tls.ca_expires_at, isCA: true})),
-    ...nodes.map(({id, tls}) => ({name: `The certificate of ${id}`, expiry: tls.expires_at})),
+    ...nodes.map(({id, tls}) => ({name: `The CA certificate on ${id}`, expiry: tls.ca_expires_at, isCA: true})),
+    ...nodes.map(({id, tls}) => ({name: `The node certificate on ${id}`, expiry: tls.expires_at})),
   ].sort((a, b) => Date.parse(a.expiry) - Date.parse(b.expiry));
   const left = timeLeft(first.expiry);
   const [warning, advice] = first.isCA ? [CA_EXPIRY_WARNING, ' Rotate it now.'] : [EXPIRY_WARNING, ' Renew it now.'];
   const unknown = c.nodes.filter(node => !node.tls);
   const verdict = unknown.length ? ['Unknown for ', names(unknown)] : 'Yes';
   return [
-    left > 0 ? [verdict, `. ${first.name} expires first, in ${duration(left)}.`] : `No. ${first.name} has expired.`,
+    left > 0 ? [verdict, `. ${first.name} expires first, in ${duration(left)}.`] : `No, ${first.name.replace('The', 'the')} has expired.`,
     left < warning && h('span', {class: 'error'}, advice),
     nodes.map(({id, tls}) => tls.reload_error &&
       h('p', {class: 'error'}, `${id} cannot load a modified TLS file and would not come back up if restarted: ${tls.reload_error}`)),
@@ -205,8 +205,8 @@ function role(view, c, node) {
 
 function effectOfFailure(c, node) {
   if (nodeIsDown()) return '';
-  if (node.health === 'unhealthy') return 'No change: it is already unhealthy.';
-  if (!responds(node)) return 'No change: it is already unreachable.';
+  if (node.health === 'unhealthy') return 'No effect: this node is already unhealthy.';
+  if (!responds(node)) return 'No effect: this node is already unreachable.';
   if (!c.leader) return 'It stops serving discovery.';
   if (!isHealthyVoter(node)) return 'Its clients fail over to other nodes.';
   if (!c.failure_tolerance) return 'Writes fail until quorum is restored.';
@@ -253,7 +253,7 @@ function eventEntry(event) {
   const [condition, what] = EVENTS[event.type] ?? ['unknown', event.type];
   const cause = {
     transferred: `${event.previous_leader} transferred leadership`,
-    lost: `the previous leader, ${event.previous_leader}, was lost`,
+    lost: `previous leader ${event.previous_leader} failed or lost quorum`,
     after_crash: 'after an unclean shutdown',
   }[event.cause];
   return feedEntry(time(event.time, exactClock), condition, [event.node, ' ', what],

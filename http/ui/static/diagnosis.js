@@ -158,7 +158,7 @@ export function describeFailing({failing, failingVersion}, {capitalize = false} 
     `${list(ids(same)).join('')} ${same.length > 1 ? 'are' : 'is'} failing with ${cause}`);
   if (failingVersion) {
     const version = `${capitalize ? 'Version' : 'version'} ${failingVersion.version}`;
-    texts.unshift(`${version} is failing on ${percent(failingVersion.failed)} of tries (${causesOf(failingVersion)[0]})`);
+    texts.unshift(`${version} has a failure rate of ${percent(failingVersion.failed)} per try (${causesOf(failingVersion)[0]})`);
   }
   return texts;
 }

@@ -53,7 +53,7 @@ const workerURL = (window.trustedTypes?.createPolicy('layout', rules) ?? rules).
 
 function start(calls) {
   const worker = new Worker(workerURL, {type: 'module'});
-  const fail = () => finish({reason: 'The browser could not compute its layout.', retryAt: Date.now() + TIMEOUT});
+  const fail = () => finish({reason: 'The browser could not lay out the graph.', retryAt: Date.now() + TIMEOUT});
   const timer = setTimeout(fail, TIMEOUT);
   function finish(result) {
     clearTimeout(timer);

@@ -83,7 +83,7 @@ export function notReady() {
   const {applied_index: applied, target_index: target} = thisNode() ?? {};
   const healthy = otherNodes().filter(node => responds(node) && node.health === 'healthy');
   const elsewhere = healthy.length > 0 &&
-    [h('p', {}, 'The other nodes are ready:'), h('p', {class: 'actions'}, openOn(healthy))];
+    [h('p', {}, 'Try a healthy node instead:'), h('p', {class: 'actions'}, openOn(healthy))];
   const reason = pollCluster().data?.writes.reason;
   if (target > applied) {
     return message(`${nodeName()} is catching up.`,
@@ -111,7 +111,7 @@ export function unavailable(what, error) {
 export function readLimit() {
   if (may('read', '*')) return null;
   const {read} = user().permissions;
-  return read.length ? ['Your token can only read ', list(read), '.'] : 'Your token has no read access to any service.';
+  return read.length ? ['Your token has read access only to ', list(read), '.'] : 'Your token has no read access to any service.';
 }
 
 export function noPermission(what, permission) {
@@ -120,15 +120,15 @@ export function noPermission(what, permission) {
   return message(`You do not have permission to view ${what}.`,
     h('p', {}, `You are signed in as ${name}.`, readable.length > 0 && [' You have read access to ', list(readable), '.']),
     h('p', {}, 'To request access, send the following to a cluster operator:'),
-    command(`${name} needs ${permission}`),
+    command(`${name} needs ${permission.replace(/^\w+/, '$& permission')}`),
     h('p', {}, link('Back to services', href('services'))));
 }
 
 /** Warns that failing calls may be unknown to the page. */
 export function callsWarning() {
   const {data, error} = pollCalls();
-  const problem = error ? 'The latest calls could not be loaded.' : data && missingReports(data);
-  return problem && h('p', {key: 'incomplete', class: 'caution'}, problem, ' Failing calls may not be shown.');
+  const problem = error ? 'The latest call statistics could not be loaded.' : data && missingReports(data);
+  return problem && h('p', {key: 'incomplete', class: 'caution'}, problem, ' Some failures might be missing from this page.');
 }
 
 /** Names the nodes whose call reports a response of the API lacks. */

@@ -24,7 +24,7 @@ const MAX_HEALTHY = 200; // likewise, of the list of healthy services
 const MAX_TALL_ROWS = 8; // With more services, the plots are one line high.
 
 const GROUPS = {
-  down: 'Down', failing: 'Failing calls', partly: 'Degraded', remote: 'At another site', maintenance: 'In maintenance', healthy: 'Healthy',
+  down: 'Down', failing: 'Failing calls', partly: 'Degraded', remote: 'Served remotely', maintenance: 'In maintenance', healthy: 'Healthy',
 };
 
 const byName = (a, b) => compareNames(a.name, b.name);

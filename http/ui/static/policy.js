@@ -58,7 +58,7 @@ export function policyOf(name) {
     ['Sticky sessions', sticky && (sticky.header ? `header ${sticky.header}` : `cookie ${sticky.cookie}`)],
     ['Pin header', policy.pin_header],
     ['Calls', limitsOf(policy)],
-    ...routes.map(route => [`Route ${route.prefix}`, limitsOf(route) || 'same as other calls']),
+    ...routes.map(route => [`Route ${route.prefix}`, limitsOf(route) || 'service defaults']),
   ];
   return entries.some(([, text]) => text) && h('section', {key: 'policy', class: 'policy'}, h('h2', {}, 'Policy'), definitions(null, entries));
 }

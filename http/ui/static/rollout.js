@@ -10,7 +10,7 @@ import {PERIODS, pollEvents} from './history.js';
 import {unlistedShare, rolloutsOf, splitOf, versionName} from './policy.js';
 import {hasNoLeader, may, nodeIsDown, poll} from './state.js';
 
-const VERDICTS = {promoted: 'promoted', skipped: 'accepted without a comparison', rolled_back: 'rolled back'};
+const VERDICTS = {promoted: 'promoted', skipped: 'accepted without a baseline comparison', rolled_back: 'rolled back'};
 
 const ACTIONS = {
   abort: {

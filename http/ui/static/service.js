@@ -242,7 +242,8 @@ function expiry({expired_at: expiredAt, deregister_after: delay}) {
 
 // Describes the result of a check, like Check.Explanation in package registry. It returns undefined if there is nothing to say.
 function explain({preserved, reason, output, ttl, hold_time: holdTime}) {
-  if (preserved) return `${output}; kept in rotation because too many instances in the same service and zone are timing out at once`;
+  if (preserved) return `${output}; kept in rotation because a network problem is suspected: ` +
+    'many instances in the same service and zone are timing out at once';
   if (reason === 'partly_reachable') return `partly reachable: ${output}`;
   if (reason === 'ttl_expired') return `TTL expired: no heartbeat for ${ttl}`;
   if (reason === 'damped') return `flap damping: the instance is excluded from discovery until its checks have passed for ${holdTime}`;
@@ -253,7 +254,7 @@ function evidence({maintenance, expired, failing_host_check: hostCheck, lease, r
   if (maintenance.host) return `inherited from host ${maintenance.host}` + (maintenance.reason ? ': ' + maintenance.reason : '');
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
-  const outputOf = check => check.preserved ? 'no response, but kept in rotation' : explain(check) ?? check.status;
+  const outputOf = check => check.preserved ? 'check timed out, but the instance is kept in rotation' : explain(check) ?? check.status;
   const results = [...Map.groupBy(worstFirst, outputOf)]
     .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
   const hostFailure = hostCheck && `host check ${hostCheck} is not passing`;
@@ -383,7 +384,7 @@ function maintenanceForm(view, summary, instance) {
 
 function effectOfMaintenance({name, available}, instance) {
   const others = available.filter(other => other !== instance);
-  if (!isAvailable(instance)) return 'This instance already receives no traffic. Maintenance keeps it out of rotation even if it recovers.';
+  if (!isAvailable(instance)) return 'This instance is already out of rotation. Maintenance keeps it out even if it recovers.';
   if (!others.length) return `This is the last available instance. Calls will fail unless ${name} can fail over to another site.`;
   if (instance.zone && !others.some(other => other.zone === instance.zone)) {
     return `No other instance in ${instance.zone} is available. Traffic will go to other zones.`;

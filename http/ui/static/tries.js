@@ -37,11 +37,11 @@ export function triesOf(name) {
     [RESULTS[result] ?? result, number(tries), redIf(result in FAILED_RESULTS, percent(tries / total))];
   return h('section', {key: 'tries', class: 'tries'},
     h('h2', {}, 'Tries ', h('span', {}, `in the last ${callsWindow()}. ${percent(calls.retries)} were retries.`)),
-    h('p', {class: 'count'}, 'Each time a call is sent counts as one try. A call fails only if its last try fails.'),
+    h('p', {class: 'count'}, 'A call consists of one or more tries: one for each time it is sent. A call fails only if its last try fails.'),
     h('div', {},
       table(['Result', 'Tries', 'Share of tries'], results.map(resultRow)),
       versionTable(calls.versions, splitOf(name)),
-      calls.instances.length > 0 && table(['Instance and last failure', 'Failed tries'], calls.instances.map(instanceRow))));
+      calls.instances.length > 0 && table(['Instance (with its last error)', 'Failed tries'], calls.instances.map(instanceRow))));
 }
 
 const redIf = (red, text) => h('span', {class: red && 'error'}, text);
