@@ -29,8 +29,8 @@ type HoldError struct {
 	// because the client can then no longer follow the rollout.
 	Pending bool
 
-	// Elapsed is the time spent evaluating the canary so far, and Duration is the total evaluation
-	// time. Both are zero unless the instance is healthy and runs the canary version.
+	// Elapsed is the time spent evaluating the canary so far, and Duration is the configured length
+	// of the rollout. Both are zero unless the instance is healthy and runs the canary version.
 	Elapsed, Duration time.Duration
 
 	detail string

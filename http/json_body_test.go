@@ -51,7 +51,7 @@ func TestInvalidBody(t *testing.T) {
 			`{"address": "10.0.0.7", "port": 80, "metadata": []}`, "metadata: must be an object",
 		},
 		"boolean for object": {
-			`{"address": "10.0.0.7", "port": 80, "lease": true}`, "must be an object, not true or false",
+			`{"address": "10.0.0.7", "port": 80, "lease": true}`, "must be an object, not a boolean",
 		},
 		"number for duration":  {`{"address": "10.0.0.7", "port": 80, "lease": {"ttl": 15}}`, "15s"},
 		"duplicate key":        {`{"address": "10.0.0.7", "port": 80, "port": 81}`, `duplicate key "port"`},

@@ -257,9 +257,9 @@ func pathName(r *nethttp.Request, variable string) (string, error) {
 	name, err := url.PathUnescape(raw)
 	if err != nil || !registry.ValidName(name) {
 		return "", invalid(variable,
-			`must be 1 to %d characters from "A-Z a-z 0-9 . _ : - /" and must not start with a dot `+
-				`(encode "/" as %%2F), got %q`,
-			registry.MaxNameBytes, raw)
+			`%q is not a valid name: use 1 to %d letters, digits or any of "._:-/", and do not start with a dot; `+
+				`in a URL, write "/" as %%2F`,
+			raw, registry.MaxNameBytes)
 	}
 	return name, nil
 }

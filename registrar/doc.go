@@ -13,7 +13,7 @@
 //     side by side.
 //  2. An error is never treated as an empty list. The loop writes nothing until it has received its
 //     first list. If the source fails later, the loop keeps renewing the leases of its instances
-//     but makes no changes. The exception is a [StaleError]: the source returns an outdated or
+//     but makes no changes. A [StaleError] does allow changes: the source returns an outdated or
 //     incomplete list along with the error, and the loop applies that list.
 //  3. An owner modifies only its own instances.
 //  4. If instances have the same service, address and port, the order of precedence is:

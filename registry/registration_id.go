@@ -11,9 +11,9 @@ import (
 // successor with its next heartbeat.
 const maxSuperseded = 4
 
-// Supersedes reports whether another process has taken over the instance from the process that
-// registered it with registrationID. This is the case if registrationID and i.RegistrationID are
-// both non-empty and differ.
+// Supersedes reports whether i has replaced the registration identified by registrationID, which
+// means that another process now owns the instance. That is the case if registrationID and
+// i.RegistrationID are both non-empty and differ.
 func (i *Instance) Supersedes(registrationID string) bool {
 	if registrationID == "" || i.RegistrationID == "" {
 		return false

@@ -201,8 +201,10 @@ func describeType(t reflect.Type) string {
 		return "a string"
 	case reflect.Bool:
 		return "true or false"
-	case reflect.Int, reflect.Int64, reflect.Uint64:
-		return "an integer within the allowed range"
+	case reflect.Int, reflect.Int64:
+		return "an integer (int64)"
+	case reflect.Uint64:
+		return "an integer (uint64)"
 	case reflect.Float64:
 		return "a number"
 	case reflect.Slice:
@@ -213,7 +215,7 @@ func describeType(t reflect.Type) string {
 }
 
 var kindNames = map[jsontext.Kind]string{
-	'"': "a string", '0': "a number", 't': "true or false", 'f': "true or false", '[': "an array", '{': "an object",
+	'"': "a string", '0': "a number", 't': "a boolean", 'f': "a boolean", '[': "an array", '{': "an object",
 }
 
 func invalid(field, format string, args ...any) error {

@@ -76,7 +76,7 @@ func (n *Node) testInboundLinks(ctx context.Context) error {
 		if err != nil {
 			mu.Lock()
 			defer mu.Unlock()
-			broken = append(broken, fmt.Sprintf("from %s: %s", n.peers.NameOf(id), peer.DescribeError(err)))
+			broken = append(broken, fmt.Sprintf("%s cannot reach it (%s)", n.peers.NameOf(id), peer.DescribeError(err)))
 		}
 		return err == nil
 	})

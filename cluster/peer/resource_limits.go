@@ -151,7 +151,7 @@ func (p *Port) limitCall(
 		case err != nil && !time.Now().Before(deadline):
 			p.SlowCalls.Add(1)
 			return nil, fmt.Errorf(
-				"%w (limit=peer_call_time): peer RPC request was not fully received within %s",
+				"%w (limit=peer_call_time): the receiving node timed out after %s while reading the RPC request",
 				fault.ErrOverloaded, requestTimeout)
 		case isMember && !p.CallMemory.keep(memory, keepUpTo):
 			return nil, fmt.Errorf(

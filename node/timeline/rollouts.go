@@ -52,8 +52,8 @@ func RolloutReason(r registry.RolloutReason) string {
 	case registry.VerdictBaselineUnhealthy:
 		return fmt.Sprintf("the baseline had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.VerdictBaselineFailing:
-		return fmt.Sprintf("most baseline calls failed for %s while most canary calls succeeded",
-			registry.RolloutGracePeriod)
+		return fmt.Sprintf("the baseline was in an outage (most of its calls failed for %s), "+
+			"and most canary calls succeeded", registry.RolloutGracePeriod)
 	case registry.VerdictNoTraffic:
 		if canary.Calls+baseline.Calls == 0 {
 			return "no traffic reported; route requests through the SDK or 'muster proxy'"

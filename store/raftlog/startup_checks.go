@@ -155,8 +155,8 @@ var (
 )
 
 // rejoinAdvice says what to do about files that this node cannot trust.
-const rejoinAdvice = "this node may have lost votes or acknowledged writes, so remove it from the cluster, " +
-	"wipe its data directory and let it rejoin"
+const rejoinAdvice = "this node may have forgotten votes that it cast or writes that it acknowledged, " +
+	"so remove it from the cluster, wipe its data directory and let it rejoin"
 
 // refuse returns an error for files that may lack votes or acknowledged writes of this node.
 func refuse(reason error, format string, args ...any) error {
