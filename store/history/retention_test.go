@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/codec"
@@ -265,6 +266,9 @@ func BenchmarkTwoWeeksMemory(b *testing.B) {
 
 // The limits only protect a node if the estimates are not below the real memory. Here no two records share anything.
 func TestSizesAreNotUnderestimated(t *testing.T) {
+	if testutil.RaceDetector {
+		t.Skip("the race detector disables Go's tiny allocator, so short strings take more memory than in a release")
+	}
 	for name, next := range map[string]func(n int) Record{
 		"registration": func(n int) Record { return transitionOf(n, Cause{Code: CauseRegistered}) },
 		"check": func(n int) Record {
