@@ -33,12 +33,14 @@ func TestNodeJoinsAsANonvoter(t *testing.T) {
 	})
 }
 
+const joinRejected = "join request rejected"
+
 func TestJoinWithTheNameOfALiveNodeIsRejected(t *testing.T) {
 	t.Parallel()
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		c := w.startCluster(1)
 		twin := c.add("n1").start()
-		twin.logs.WaitFor(t, "join request rejected")
+		twin.logs.WaitFor(t, joinRejected)
 		if len(twin.logs.Lines("node-id")) == 0 {
 			t.Error("the message does not name the setting")
 		}
@@ -63,8 +65,7 @@ func TestOneOfTwoJoiningNodesWithTheSameNameIsAccepted(t *testing.T) {
 			}
 		}
 		testutil.Eventually(t, testTimeout, func() error {
-			const rejection = "join request rejected"
-			refused := len(twins[0].logs.Lines(rejection)) + len(twins[1].logs.Lines(rejection))
+			refused := len(twins[0].logs.Lines(joinRejected)) + len(twins[1].logs.Lines(joinRejected))
 			if refused == 0 {
 				return errors.New("no node was refused")
 			}

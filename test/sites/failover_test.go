@@ -131,7 +131,7 @@ func TestLinkIsCutAndReturns(t *testing.T) {
 	l := startLoad(t, east, "east")
 
 	link.Cut()
-	east.sync.awaitOutput("continuing with last known state")
+	east.sync.awaitOutput(sourceFailing)
 	l.wantNoFailure("a cut without a failover", "east")
 
 	east.muster("maintenance", service, local.ID, "on")
@@ -161,7 +161,7 @@ func TestOtherSiteIsLost(t *testing.T) {
 	link.Cut()
 	west.killNodes()
 	remote.Kill()
-	east.sync.awaitOutput("continuing with last known state")
+	east.sync.awaitOutput(sourceFailing)
 	east.awaitCopies(0, service, remote.machine.Address)
 
 	// linkerd-failover 63: the dead copies must not stay beside it. consul 7817: east needs no other site for that.

@@ -33,6 +33,9 @@ const (
 	leaseTTL  = 15 * time.Second // the default
 	dnsPort   = "8600"
 
+	// sourceFailing is what a sync logs when it cannot read the other site.
+	sourceFailing = "continuing with last known state"
+
 	// soon is the limit for a change that a watch reports. Without the watch, it would take up to 10 s.
 	soon = 4 * time.Second
 

@@ -85,7 +85,7 @@ func TestRestartOfTheSyncChangesNothing(t *testing.T) {
 	east.sync.awaitOutput("no healthy local instances; using the remote site")
 	west.killNodes()
 	east.startSync()
-	east.sync.awaitOutput("continuing with last known state")
+	east.sync.awaitOutput(sourceFailing)
 	l.wantNoFailure("two restarts", "west")
 	east.awaitCopies(0, service, remote.machine.Address)
 	if changes := east.sync.count("instance changed"); changes > 0 {
@@ -159,7 +159,7 @@ func TestTokenAndCAOfTheOtherSiteRotate(t *testing.T) {
 			west.muster("token", "revoke", token.ID)
 		}
 	}
-	east.sync.awaitOutput("continuing with last known state")
+	east.sync.awaitOutput(sourceFailing)
 	west.register(service, "b", westB)
 	east.awaitCopies(0, service, westA)
 
