@@ -232,7 +232,7 @@ func TestNodeWhoseDiskHangsStepsAside(t *testing.T) {
 			})
 			undo()
 			if status := node.AwaitExit(); status != 1 ||
-				!strings.Contains(node.Log(), file+" did not complete within 10s") {
+				!strings.Contains(node.Log(), file+" did not complete within 10s; this node is exiting") {
 				t.Errorf("the node exits with status %d, want 1 and a message that names the file:\n%s",
 					status, node.Log())
 			}
