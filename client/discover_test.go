@@ -256,8 +256,14 @@ func TestCacheIsNotOlderThanDirectReads(t *testing.T) {
 			if len(before) == 1 || !slices.Equal(before, after) {
 				t.Errorf("%s: a direct read returned %v, then the cache %v", name, before, after)
 			}
-			asked := discovers(lags) + discovers(ahead)
-			if _, _ = c.Discover(limited(t), "payments"); discovers(lags)+discovers(ahead) != asked {
+
+			// Discover starts a background probe if the service is empty. That is not a direct read.
+			directReads := func() int {
+				synctest.Wait()
+				return discovers(lags) - probes(lags) + discovers(ahead) - probes(ahead)
+			}
+			asked := directReads()
+			if _, _ = c.Discover(limited(t), "payments"); directReads() != asked {
 				t.Errorf("%s: the cache was not used after it had caught up", name)
 			}
 		})
