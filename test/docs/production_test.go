@@ -229,10 +229,19 @@ func (team *team) reboot(machine string, units ...string) {
 	team.awaitUnits(machine, units...)
 }
 
+// awaitUnits waits until the units are active, and logs their journal if they do not get there.
 func (team *team) awaitUnits(machine string, units ...string) {
 	team.t.Helper()
-	command := "ssh -o ConnectTimeout=2 " + machine + " systemctl is-active " + strings.Join(units, " ")
-	team.await(command, strings.Repeat("active ", len(units)))
+	ssh := "ssh -o ConnectTimeout=2 " + machine + " "
+	active := false
+	defer func() {
+		if !active {
+			journal, _ := team.run(ssh + "journalctl -b -n 100 -u " + strings.Join(units, " -u "))
+			team.t.Logf("the journal of %s:\n%s", machine, journal)
+		}
+	}()
+	team.await(ssh+"systemctl is-active "+strings.Join(units, " "), strings.Repeat("active ", len(units)))
+	active = true
 }
 
 // The callers still know the ports, and the rules and the certificates are on disk. But without the nodes,
