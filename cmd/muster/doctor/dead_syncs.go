@@ -74,8 +74,10 @@ func (s *survey) checkSyncs() (f findings) {
 	}
 	if len(f) > maxNamedSyncs {
 		f = f[:maxNamedSyncs]
-		f.add(Warning, "", "other 'muster sync' processes have also stopped renewing the leases of their instances",
-			"Check that these processes can reach the nodes and that their tokens are valid.")
+		message := fmt.Sprintf("more than %d sync processes stopped renewing leases; the rest are not listed",
+			maxNamedSyncs)
+		f.add(Warning, "", message,
+			"Check that all 'muster sync' processes can reach the nodes and that their tokens are valid.")
 	}
 	return f.orOK("no stalled sync processes found")
 }

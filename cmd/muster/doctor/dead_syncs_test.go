@@ -81,6 +81,6 @@ func TestDeadSyncsAreNamedWithTheirServices(t *testing.T) {
 		for n := range 20 {
 			register("worker", fmt.Sprint("docker:host", n, "@192.0.2.1"), registrar.Lease())
 		}
-		wantAfterExpiry("docker:a", ": web", ": worker", ": worker", ": worker", "have also stopped")
+		wantAfterExpiry("docker:a", ": web", ": worker", ": worker", ": worker", "more than 5 sync processes")
 	})
 }

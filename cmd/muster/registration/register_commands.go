@@ -126,8 +126,8 @@ func Deregister(p *cli.Program) *cobra.Command {
 With --drain, the command also waits for the service's clients to acknowledge the removal, so that no calls fail when
 you stop the instance. It waits only for clients that support acknowledgements.
 
-The output lists any clients that did not acknowledge in time. A registry node cannot report its clients if it is
-unreachable or has just started. Such a node is listed as node:NAME.`,
+The output lists any clients that did not acknowledge in time. If a registry node is unreachable or has just started,
+its clients are unknown, so the output lists the node itself, as node:NAME.`,
 		Example: `  muster deregister payments payments-1
   muster deregister payments payments-1 --drain 5s && kill $PID`,
 		Args:              cli.ExactArgs("SERVICE", "ID"),
