@@ -106,8 +106,8 @@ func (s *Server) Deregister(service, id string) {
 	s.apply(operation.Deregister{Service: service, ID: id})
 }
 
-// ReportHealth sets the status of the named health check on an instance. If check is empty, it sets
-// the status of the instance itself.
+// ReportHealth sets the status of the named health check on an instance. To set the status of the
+// instance itself, pass an empty check name.
 func (s *Server) ReportHealth(service, id, check string, status registry.Status) {
 	report := registry.Report{Status: status, Output: "reported by the test"}
 	s.apply(operation.ReportHealth{Service: service, ID: id, Check: check, Report: report})

@@ -39,7 +39,7 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 	if live < 0 || firstWithShare(next.Split) >= 0 {
 		return nil
 	}
-	advice := "start another version first"
+	advice := "deploy an instance of another version first"
 	if len(running) > 1 {
 		advice = fmt.Sprintf("to send all traffic to the other versions, omit them and set the split to just %s=0",
 			running[live])

@@ -172,10 +172,10 @@ func (c *Call) ResponseStarted(o Outcome) {
 // If you have already called [Call.ResponseStarted], pass the outcome of reading the rest of the
 // response, such as the body. A failure at that stage counts as a [ServerError].
 //
-// A response is considered broken if it ends with [TimedOut], or if it fails within
-// [MinResponseWait] of the start of the call. After two broken responses, the balancer no longer
-// trusts a successful start: it counts each response from that instance as a server error until one
-// completes successfully.
+// An instance may keep sending good headers and then fail to deliver the body. The balancer detects
+// this by counting the bodies that end with [TimedOut], or that fail less than [MinResponseWait]
+// after the call began. After two such failures, it records every response from that instance as a
+// server error, regardless of its headers, until one completes successfully.
 func (c *Call) Done(o Outcome) {
 	if !c.running {
 		return

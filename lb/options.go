@@ -54,10 +54,9 @@ func WithOnChange(f func(Event)) Option { return func(o *options) { o.onChange =
 // WithOnInstances sets a callback that receives a service's instances just before the balancer
 // starts using them. It is useful if you manage your own connections to the instances.
 //
-// The list may include instances that will not receive traffic, such as unhealthy ones. The inUse
-// argument reports whether the balancer is still watching the service. It stops watching when the
-// service has not been called for a while or the balancer is closed. The callback then receives a
-// nil list, and inUse is false.
+// The list may include instances that will not receive traffic, such as unhealthy ones. When the
+// service has been idle for a while, or the balancer is closed, the callback receives a nil list
+// with inUse set to false. In all other calls, inUse is true.
 //
 // The callback must not block, modify the instances, or call the balancer.
 func WithOnInstances(f func(service string, instances []registry.Instance, inUse bool)) Option {

@@ -158,7 +158,7 @@ func (s Split) UnlistedShare() float64 {
 	return hundredths / 100
 }
 
-// Lists reports whether version has an entry in the split. An entry with a share of zero counts.
+// Lists reports whether the split has an entry for version, even if its share is zero.
 func (s Split) Lists(version string) bool {
 	_, listed := s[version]
 	return listed

@@ -64,7 +64,7 @@ func TestSplitSuggestsClearOnlyIfAnotherVersionCanTakeOver(t *testing.T) {
 	startVersion(t, addr, "1")
 	run(t, addr, "split payments 2=0").wantSuccess()
 	r := run(t, addr, "split payments 1=0")
-	r.wantError(exitConflict, "start another version")
+	r.wantError(exitConflict, "deploy an instance of another version")
 	if strings.Contains(r.stderr, "--clear") {
 		t.Errorf("got %q, want no hint to use --clear, which would fail too", r.stderr)
 	}
