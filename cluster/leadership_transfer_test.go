@@ -14,6 +14,9 @@ func TestStepDown(t *testing.T) {
 		c := w.startCluster(3)
 		old := c.leader()
 		term := old.Term()
+		for _, n := range c.others(old) {
+			n.logs.Mark()
+		}
 		old.StepDown(testContext(t))
 		if old.IsLeader() {
 			t.Error("the node is still the leader")
@@ -24,8 +27,7 @@ func TestStepDown(t *testing.T) {
 			t.Errorf("the term is %d, and was %d, want one more", leader.Term(), term)
 		}
 		for _, n := range c.others(old) {
-			// One heartbeat timeout is expected, from the start of the cluster.
-			if waited := n.logs.Lines("heartbeat timeout reached"); len(waited) > 1 {
+			if waited := n.logs.LinesSinceMark("heartbeat timeout reached"); len(waited) > 0 {
 				t.Errorf("%s waited for the heartbeat timeout: %v", n.config.Self.Name, waited)
 			}
 		}

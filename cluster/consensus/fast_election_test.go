@@ -70,12 +70,13 @@ func TestOnlyOneVoterBecomesACandidateOnASlowNetwork(t *testing.T) {
 		candidate := slices.MaxFunc(followers, byRaftID)
 		for _, n := range followers {
 			w.SetQuality(candidate.host, n.host, simnet.Quality{Delay: 10 * time.Millisecond, Jitter: time.Millisecond})
+			n.logs.Mark()
 		}
 		term := leader.Term()
 		leader.stop()
 		wantFastElection(t, followers[0], term, workaround.HeartbeatTimeout/2)
 		for _, n := range followers {
-			if lines := n.logs.Lines("starting election"); n != candidate && len(lines) > 0 {
+			if lines := n.logs.LinesSinceMark("starting election"); n != candidate && len(lines) > 0 {
 				t.Errorf("%s has also become a candidate, want only %s", n.config.Name, candidate.config.Name)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 type Logs struct {
 	mu       sync.Mutex
 	recorded []string
+	mark     int // the number of lines that were recorded before the last call of Mark
 }
 
 // Logger returns a logger that writes here at all levels.
@@ -33,8 +34,27 @@ func (l *Logs) Write(line []byte) (int, error) {
 func (l *Logs) Lines(text string) []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	return linesContaining(l.recorded, text)
+}
+
+// Mark sets the point at which [Logs.LinesSinceMark] begins. A test calls it after its setup, whose
+// logs vary: any number of nodes may take part in the first election of a cluster.
+func (l *Logs) Mark() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mark = len(l.recorded)
+}
+
+// LinesSinceMark is like [Logs.Lines], but ignores the lines recorded before [Logs.Mark].
+func (l *Logs) LinesSinceMark(text string) []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return linesContaining(l.recorded[l.mark:], text)
+}
+
+func linesContaining(lines []string, text string) []string {
 	var found []string
-	for _, line := range l.recorded {
+	for _, line := range lines {
 		if strings.Contains(line, text) {
 			found = append(found, line)
 		}
