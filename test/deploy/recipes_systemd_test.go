@@ -22,7 +22,7 @@ type machines struct{ *shell }
 
 func bootMachines(t *testing.T) machines {
 	t.Helper()
-	testutil.RequireTools(t, "apt-ftparchive", "mmdebstrap", "ssh", "ssh-keygen", "systemd-nspawn")
+	testutil.RequireTools(t, "ssh", "ssh-keygen", "systemd-nspawn")
 	m := machines{newShell(t)}
 	bridge := testcluster.NewBridge(t, "machines", "10.80.0.")
 	sshConfig := []string{
@@ -46,7 +46,7 @@ func bootMachines(t *testing.T) machines {
 	m.run(t, "install -D "+testcluster.Binary(t)+" files/usr/bin/muster")
 	script, err := filepath.Abs("machines.sh")
 	must(t, err)
-	m.start(t, fmt.Sprintf("%s %s %s %s %s", inNewNamespaces, script, buildImage(t), m.newCgroup(t),
+	m.start(t, fmt.Sprintf("%s %s %s %s %s", inNewNamespaces, script, machineImage(t), m.newCgroup(t),
 		strings.Join(networks, " ")))
 	for _, name := range machineNames {
 		m.awaitOutput(t, "ssh "+name+" systemctl is-active multi-user.target", "active")
@@ -54,11 +54,15 @@ func bootMachines(t *testing.T) machines {
 	return m
 }
 
-// buildImage returns the root file system of the machines, which it shares with the test of the production guide.
-func buildImage(t *testing.T) string {
+// machineImage returns the root file system of the machines, which it shares with the test of the
+// production guide. The Makefile builds it, because packages cannot be downloaded from the network
+// namespace in which the test runs.
+func machineImage(t *testing.T) string {
 	t.Helper()
 	image := filepath.Join(cmp.Or(os.Getenv("XDG_CACHE_HOME"), os.Getenv("HOME")+"/.cache"), "muster-machines/image")
-	must(t, (&shell{env: os.Environ()}).runRecipe(t, "../production/image.sh "+image))
+	if _, err := os.Stat(filepath.Join(image, "image.sh")); err != nil { // The build writes it last.
+		testutil.SkipUnavailable(t, "the machine image is missing; 'make recipes' builds it: %v", err)
+	}
 	return image
 }
 
