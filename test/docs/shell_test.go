@@ -205,15 +205,36 @@ var variable = regexp.MustCompile(
 		`\d+s ago|\d+ of \d+ calls|of \d+ to the baseline|\d+% of calls failed|\(\d+ failures\)|` +
 		`(for|after) \d+ seconds?|(since|until) [\d:]{8}|\b[\da-f]{8}\b`)
 
-// matches reports whether a command has printed what the page shows. There, "..." stands for output that is left out.
+// matches reports whether a command has printed what the page shows. There, "..." stands for output
+// that is left out, and whatever is [variable] stands for any other variable text.
 func matches(got, want string) bool {
 	parts := strings.Split(want, "...")
 	for i, part := range parts {
-		parts[i] = regexp.QuoteMeta(normalize(part))
+		literals := variable.Split(collapseSpace(part), -1)
+		for j, literal := range literals {
+			literals[j] = regexp.QuoteMeta(literal)
+		}
+		parts[i] = strings.Join(literals, "(?:"+variable.String()+")")
 	}
-	return regexp.MustCompile("^" + strings.Join(parts, ".*") + "$").MatchString(normalize(got))
+	return regexp.MustCompile("^" + strings.Join(parts, ".*") + "$").MatchString(collapseSpace(got))
 }
 
-func normalize(output string) string {
-	return strings.Join(strings.Fields(variable.ReplaceAllString(output, "*")), " ")
+func collapseSpace(text string) string {
+	return strings.Join(strings.Fields(text), " ")
+}
+
+func TestMatches(t *testing.T) {
+	const got = "2027-01-05 15:41:40  resolved  shop: 33% of calls failed for 89 seconds (475 failures)\n"
+	for want, isMatch := range map[string]bool{
+		"2026-12-24 08:00:00 resolved shop: 5% of calls failed for 1 second (2 failures)": true,
+
+		"... shop: ... of calls failed for ...":    true,
+		"... shop: ... of calls timed out for ...": false,
+		"... blog: 33% of calls failed ...":        false,
+		"resolved shop: ...":                       false,
+	} {
+		if matches(got, want) != isMatch {
+			t.Errorf("matches(%q, %q) = %t, want %t", got, want, !isMatch, isMatch)
+		}
+	}
 }
