@@ -225,6 +225,7 @@ func TestStoppedMachineWritesNoCheckpoint(t *testing.T) {
 		var running sync.WaitGroup
 		running.Go(func() { _ = m.RunCheckpoints(ctx, &saved) })
 		time.Sleep(2 * checkpointInterval)
+		synctest.Wait() // A checkpoint is due at this instant, and must not see the next write.
 		mustApply(t, m, entryOf(2, writeOf(registerOp("orders", "i2", "1"))))
 		m.Stop(errCorrupted)
 		time.Sleep(2 * checkpointInterval)
