@@ -301,13 +301,17 @@ func serveJSON(t *testing.T, body any) string {
 // serveProblem responds to every request with a problem.
 func serveProblem(t *testing.T, p *api.Problem) string {
 	t.Helper()
-	return serveHandler(t, func(w nethttp.ResponseWriter, _ *nethttp.Request) {
+	return serveHandler(t, problemHandler(t, p))
+}
+
+func problemHandler(t *testing.T, p *api.Problem) nethttp.HandlerFunc {
+	return func(w nethttp.ResponseWriter, _ *nethttp.Request) {
 		w.Header().Set("Content-Type", api.TypeProblem)
 		w.WriteHeader(p.Status)
 		if err := json.NewEncoder(w).Encode(p); err != nil {
 			t.Error(err)
 		}
-	})
+	}
 }
 
 // serveCluster returns the URL of a real node with an empty log in memory.

@@ -1,9 +1,13 @@
 package main
 
 import (
+	nethttp "net/http"
+	"net/http/httputil"
+	"net/url"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/musterhq/muster/api"
@@ -239,6 +243,53 @@ func TestRolloutStatusWaitsForTheVersionToAppear(t *testing.T) {
 	startVersion(t, addr, "3")
 	run(t, addr, "rollout promote payments 3").wantSuccess()
 	c.wantStatus(exitOK)
+}
+
+// A pipeline starts the command right after the new instances, which may be during an outage.
+//
+// Slow: see [TestRolloutStatusFollowsItsVersion].
+func TestRolloutStatusWaitsThroughAnOutageBeforeTheRollout(t *testing.T) {
+	t.Parallel()
+	for name, outage := range map[string]nethttp.HandlerFunc{
+		"no response": func(nethttp.ResponseWriter, *nethttp.Request) { panic(nethttp.ErrAbortHandler) },
+		"no leader":   problemHandler(t, api.NewProblem(api.CodeNoLeader, "no leader")),
+		"bad gateway": func(w nethttp.ResponseWriter, _ *nethttp.Request) { w.WriteHeader(nethttp.StatusBadGateway) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			node, err := url.Parse(serveRollout(t))
+			if err != nil {
+				t.Fatal(err)
+			}
+			var isOver atomic.Bool
+			addr := serveHandler(t, func(w nethttp.ResponseWriter, r *nethttp.Request) {
+				if isOver.Load() {
+					httputil.NewSingleHostReverseProxy(node).ServeHTTP(w, r)
+				} else {
+					outage(w, r)
+				}
+			})
+			c := start(t, addr, "rollout status payments 1 --timeout 1m")
+			c.stderr.waitFor(t, "waiting for the cluster: ")
+			isOver.Store(true)
+			c.wantStatus(exitOK)
+		})
+	}
+}
+
+// Slow: see [TestRolloutStatusFollowsItsVersion].
+func TestRolloutStatusReportsAnOutageThatOutlastsItsTimeout(t *testing.T) {
+	t.Parallel()
+	addr := serveProblem(t, api.NewProblem(api.CodeNoLeader, "n1 knows no leader"))
+	run(t, addr, "rollout status payments 2 --timeout 500ms").wantError(exitNoLeader, "muster: n1 knows no leader")
+}
+
+func TestRolloutStatusDoesNotWaitAfterARefusal(t *testing.T) {
+	unauthorized := serveProblem(t, api.NewProblem(api.CodeUnauthorized, "unknown token"))
+	run(t, unauthorized, "rollout status payments 2 --timeout 1h").wantError(exitDenied, "unknown token")
+	addr := serveCluster(t)
+	run(t, addr, "rollout status payments 2 --timeout 1h").wantError(exitNotFound, "payments")
+	run(t, addr, "rollout status pay_ments! 2 --timeout 1h").wantError(exitUsage, "pay_ments!")
 }
 
 // A pipeline stops the instances of a version after the exit status 1.

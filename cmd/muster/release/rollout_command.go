@@ -163,7 +163,7 @@ given, follow the latest rollout. The command is read-only, so interrupting it d
 
 The command first waits for the version to have a healthy instance. If the version was accepted earlier, the command
 exits as soon as it finds such an instance. --timeout limits only this initial wait. Once the rollout is running, the
-command waits indefinitely, even during a cluster outage.
+command waits indefinitely. Both waits continue during a cluster outage.
 
 The exit status is 0 if the version is accepted, 1 if it is rejected, 3 if automatic rollouts are disabled, and 8 if the
 command times out or is interrupted.
