@@ -23,6 +23,12 @@ const (
 
 	// tolerance is the share by which a resource may differ between two periods without a leak.
 	tolerance = 0.05
+
+	// The file of the Raft log never shrinks, and grows in steps of a little more than 16 MiB. It may take a step at
+	// any time, because a restart postpones the next snapshot and so lets the log get longer than ever before. A log
+	// that is never compacted takes several steps between the two periods.
+	raftLogFile    = "raft.db"
+	raftLogStepKiB = 17 << 10
 )
 
 // resource is something that a process uses.
@@ -39,7 +45,8 @@ var resources = []resource{
 	{name: "resident KiB", noise: 2048, read: readResident},
 	{name: "goroutines", noise: 8, read: readGoroutines},
 	{name: "files", noise: 5, read: readFiles},
-	{name: "disk KiB", noise: 16, read: readDisk, survivesRestart: true},
+	{name: "Raft log KiB", noise: raftLogStepKiB, read: readRaftLog, survivesRestart: true},
+	{name: "other disk KiB", noise: 16, read: readOtherDisk, survivesRestart: true},
 }
 
 // process is a process whose resources are recorded.
@@ -149,12 +156,21 @@ func readFiles(_ context.Context, p *process) (int, error) {
 	return len(files), err
 }
 
-func readDisk(_ context.Context, p *process) (size int, err error) {
+func readRaftLog(_ context.Context, p *process) (int, error) {
+	return p.diskUsage(func(name string) bool { return name == raftLogFile })
+}
+
+func readOtherDisk(_ context.Context, p *process) (int, error) {
+	return p.diskUsage(func(name string) bool { return name != raftLogFile })
+}
+
+// diskUsage returns the size in KiB of those files of the process whose base name matches.
+func (p *process) diskUsage(matches func(name string) bool) (size int, err error) {
 	if p.dir == "" {
 		return 0, nil
 	}
 	err = filepath.Walk(p.dir, func(_ string, info fs.FileInfo, err error) error {
-		if err == nil {
+		if err == nil && matches(info.Name()) {
 			size += int(info.Size())
 		}
 		return err
@@ -224,9 +240,12 @@ func TestCompareFindsOnlyGrowthInTheSecondHalf(t *testing.T) {
 		"a cache that is full after 40 minutes": {func(m int) int { return 1000 * min(m, 40) }, fullRun, 0, 0},
 		"a log that is compacted":               {func(m int) int { return 10_000 * (1 + m%5) }, fullRun, 0, 0},
 		"a leak": {
-			func(m int) int { return 30_000 + 100*m }, fullRun, 0, len(resources),
+			func(m int) int { return 30_000 + 1000*m }, fullRun, 0, len(resources),
 		},
-		"a disk that fills despite restarts": {func(m int) int { return 30_000 + 100*m }, fullRun, 20, 1},
+		"a leak that is smaller than a step of the Raft log": {
+			func(m int) int { return 30_000 + 100*m }, fullRun, 0, len(resources) - 1,
+		},
+		"a disk that fills despite restarts": {func(m int) int { return 30_000 + 1000*m }, fullRun, 20, 2},
 		"a process that has died":            {func(int) int { return 1000 }, time.Hour, 0, len(resources)},
 	} {
 		p := &process{restarts: test.restarts}
