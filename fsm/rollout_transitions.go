@@ -161,7 +161,8 @@ func (s serviceRollouts) abort(version string) error {
 	delete(others, version)
 	if isServing && others.Baseline(s.rollouts()).Healthy == 0 {
 		return fmt.Errorf("%w: cannot abort %s %s: no other accepted version has a healthy instance "+
-			"to take over its traffic; deploy an accepted version first", fault.ErrConflict, s.name, version)
+			"to take over its traffic; first deploy an accepted version, or deploy another one and promote it",
+			fault.ErrConflict, s.name, version)
 	}
 	if isServing && s.rollouts().InBaseline(version) {
 		s.endFirstStep() // The baseline shrinks; see [txn.updateRollouts].
