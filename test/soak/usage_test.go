@@ -245,7 +245,8 @@ func TestCompareFindsOnlyGrowthInTheSecondHalf(t *testing.T) {
 		"a leak that is smaller than a step of the Raft log": {
 			func(m int) int { return 30_000 + 100*m }, fullRun, 0, len(resources) - 1,
 		},
-		"a disk that fills despite restarts": {func(m int) int { return 30_000 + 1000*m }, fullRun, 20, 2},
+		"a disk that fills despite restarts": {func(m int) int { return 30_000 + 100*m }, fullRun, 20, 1},
+		"a log that grows despite restarts":  {func(m int) int { return 30_000 + 1000*m }, fullRun, 20, 2},
 		"a process that has died":            {func(int) int { return 1000 }, time.Hour, 0, len(resources)},
 	} {
 		p := &process{restarts: test.restarts}
