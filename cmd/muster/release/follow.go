@@ -73,7 +73,7 @@ func isOutage(err error) bool {
 	if problem, ok := errors.AsType[*api.Problem](err); ok && problem.Code != "" {
 		return problem.Code.Retryable()
 	}
-	return err != nil && !errors.Is(err, registry.ErrInvalid) && !apiclient.IsCredentialError(err)
+	return err != nil && !apiclient.IsCredentialError(err)
 }
 
 // Follow calls show with the progress of a rollout until its version has a verdict, and returns the
