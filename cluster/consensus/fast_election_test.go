@@ -247,8 +247,12 @@ func TestPartitionThatReachesOneVoterFirstDelaysNoElection(t *testing.T) {
 		first, second := followers[1], followers[0]
 		defer w.Cut(leader.host, first.host)()
 		defer w.Cut(first.host, leader.host)()
-		time.Sleep(2 * time.Second)
 
+		// A candidate tries again at random times, and would split the vote if it did so just as the
+		// fast election begins. So that election must take place before its first election timeout.
+		for first.currentLeader().Leader != "" {
+			time.Sleep(time.Millisecond)
+		}
 		defer w.Cut(leader.host, second.host)()
 		defer w.Cut(second.host, leader.host)()
 		wantFastElection(t, second, leader.Term(), 450*time.Millisecond)
