@@ -23,10 +23,13 @@ const maxMergedSlots = pageSize / 2
 // zero value is empty.
 type Ring[T any] struct {
 	pages []*page[T] // in the order of their numbers; only the last one may be empty
-	skip  int        // removed slots at the start of the first page
 	tail  int        // used slots of the last page
 	count int
 	next  uint64 // number of the next item
+
+	// The first skip slots of the page with the index skipPage have been removed. So items that are
+	// removed in order cost no copy of their page, even if older items stay.
+	skipPage, skip int
 }
 
 // page holds consecutive items. Rings may share the last page and see different parts of it.
@@ -96,7 +99,7 @@ func (r Ring[T]) At(number uint64) (item T) {
 // slots returns the slots of page k that belong to this ring.
 func (r Ring[T]) slots(k int) []slot[T] {
 	from, to := 0, r.tail
-	if k == 0 {
+	if k == r.skipPage {
 		from = r.skip
 	}
 	if k < len(r.pages)-1 {
@@ -149,27 +152,27 @@ func (r Ring[T]) Add(item T) Ring[T] {
 	return r
 }
 
-// removeFirst removes the oldest item, which must exist.
-func (r Ring[T]) removeFirst() Ring[T] {
-	r.skip++
-	r.count--
-	if len(r.slots(0)) == 0 {
-		r.pages = slices.Clone(r.pages[1:]) // Without the copy, the old array would keep the page in memory.
-		r.skip = 0
-	}
-	return r
-}
-
 // Remove removes the item with the given number, which must exist.
 func (r Ring[T]) Remove(number uint64) Ring[T] {
 	k, n := r.find(number)
-	if k == 0 && n == 0 {
-		return r.removeFirst()
-	}
-
-	r.count--
 	slots := r.slots(k)
-	r = r.replace(k, 1, slots[:n], slots[n+1:])
+	switch {
+	case n > 0 || len(slots) == 1:
+		r = r.shrink(k, slots[:n], slots[n+1:])
+	case k == r.skipPage || r.skip == 0:
+		r.skipPage = k
+		r.skip++
+	default:
+		// Only one page can skip slots, so the other one must drop them first. That may move the item.
+		return r.shrink(r.skipPage, r.slots(r.skipPage), nil).Remove(number)
+	}
+	r.count--
+	return r
+}
+
+// shrink replaces page k with a page that has only the slots before and after.
+func (r Ring[T]) shrink(k int, before, after []slot[T]) Ring[T] {
+	r = r.replace(k, 1, before, after)
 
 	// Merge pages that have become small with their neighbors.
 	for _, left := range []int{k, k - 1} {
@@ -197,10 +200,12 @@ func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 	if own.filled > 0 || last {
 		pages = append(pages, own)
 	}
-	r.pages = append(pages, r.pages[k+n:]...)
-	if k == 0 {
+	if r.skipPage >= k+n {
+		r.skipPage += len(pages) - (k + n)
+	} else if r.skipPage >= k {
 		r.skip = 0
 	}
+	r.pages = append(pages, r.pages[k+n:]...)
 	if last {
 		r.tail = own.filled
 	}

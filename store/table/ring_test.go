@@ -25,10 +25,13 @@ func TestRingIsPersistentList(t *testing.T) {
 			}
 			removed := rapid.IntRange(0, len(v.items)).Draw(t, "removed")
 			where := rapid.Uint64().Draw(t, "where")
+			// Of ten removals, inOrder take the oldest item after the kept ones, as retention does.
+			inOrder := rapid.IntRange(0, 10).Draw(t, "in order")
+			kept := rapid.IntRange(0, 2*pageSize).Draw(t, "kept")
 			for n := range removed {
 				at := int((where + uint64(n)*0x9e3779b97f4a7c15) % uint64(len(v.items)))
-				if rapid.IntRange(0, 9).Draw(t, "the first") == 0 {
-					at = 0
+				if rapid.IntRange(0, 9).Draw(t, "how") < inOrder {
+					at = min(kept, len(v.items)-1)
 				}
 				v.ring = v.ring.Remove(v.items[at].number)
 				v.items = slices.Delete(v.items, at, at+1)
@@ -113,12 +116,46 @@ func TestSparseRingUsesFewPages(t *testing.T) {
 	}
 }
 
+// Pages that lose their items from the front are merged like any others.
+func TestRingThatKeepsTheLastItemOfEachPageUsesFewPages(t *testing.T) {
+	var r Ring[*int]
+	for range 100 * pageSize {
+		r = r.Add(new(int))
+	}
+	for number := range r.Next() {
+		if number%pageSize != pageSize-1 {
+			r = r.Remove(number)
+		}
+	}
+	if r.Len() != 100 || len(r.pages) > 3 {
+		t.Errorf("%d items use %d pages, want 100 in at most 3", r.Len(), len(r.pages))
+	}
+}
+
+// A full history removes a record for each one that it adds. That is rarely its very first record,
+// because records of other kinds are kept for longer.
+func TestRemovingInOrderBehindOlderItemsCopiesFewPages(t *testing.T) {
+	var full Ring[*int]
+	for range 100 * pageSize {
+		full = full.Add(new(int))
+	}
+	allocations := testing.AllocsPerRun(1, func() {
+		r := full.Remove(0)
+		for number := uint64(2 * pageSize); number < r.Next(); number++ {
+			r = r.Remove(number)
+		}
+	})
+	if limit := 4 * len(full.pages); int(allocations) > limit {
+		t.Errorf("emptying %d pages took %.0f allocations, want at most %d", len(full.pages), allocations, limit)
+	}
+}
+
 func TestUnchangedPagesKeepTheirVersion(t *testing.T) {
 	var r Ring[*int]
 	for range 100 * pageSize {
 		r = r.Add(new(int))
 	}
-	next := r.Add(new(int)).removeFirst().Remove(50 * pageSize)
+	next := r.Add(new(int)).Remove(0).Remove(50 * pageSize)
 	old := pagesOf(r)
 	var changed []uint64
 	for version, slots := range pagesOf(next) {
