@@ -28,7 +28,8 @@ type Ring[T any] struct {
 	next  uint64 // number of the next item
 
 	// The first skip slots of the page with the index skipPage have been removed. So items that are
-	// removed in order cost no copy of their page, even if older items stay.
+	// removed in order cost no copy of their page, even if older items stay. If skip is 0, skipPage
+	// has no meaning.
 	skipPage, skip int
 }
 
@@ -122,7 +123,8 @@ func (r Ring[T]) find(number uint64) (k, n int) {
 	return k, n
 }
 
-// Newest returns the last item, or the zero value if it was removed.
+// Newest returns the item that was added last, or the zero value if the ring is empty. If that item
+// was removed, it returns an older one or the zero value.
 func (r Ring[T]) Newest() (item T) {
 	if len(r.pages) == 0 || r.tail == 0 {
 		return item
@@ -156,35 +158,40 @@ func (r Ring[T]) Add(item T) Ring[T] {
 func (r Ring[T]) Remove(number uint64) Ring[T] {
 	k, n := r.find(number)
 	slots := r.slots(k)
-	switch {
-	case n > 0 || len(slots) == 1:
-		r = r.shrink(k, slots[:n], slots[n+1:])
-	case k == r.skipPage || r.skip == 0:
-		r.skipPage = k
-		r.skip++
-	default:
-		// Only one page can skip slots, so the other one must drop them first. That may move the item.
-		return r.shrink(r.skipPage, r.slots(r.skipPage), nil).Remove(number)
+	canSkip := n == 0 && len(slots) > 1 // Skipping must not leave an empty page.
+	if !canSkip {
+		r.count--
+		return r.rewrite(k, slots[:n], slots[n+1:])
+	}
+
+	if r.skip > 0 && r.skipPage != k {
+		// Only one page can skip slots, so the other one must really drop them. That may merge
+		// pages, so look for the item again.
+		return r.rewrite(r.skipPage, r.slots(r.skipPage), nil).Remove(number)
 	}
 	r.count--
+	r.skipPage = k
+	r.skip++
 	return r
 }
 
-// shrink replaces page k with a page that has only the slots before and after.
-func (r Ring[T]) shrink(k int, before, after []slot[T]) Ring[T] {
-	r = r.replace(k, 1, before, after)
-
-	// Merge pages that have become small with their neighbors.
-	for _, left := range []int{k, k - 1} {
-		if left >= 0 && left+1 < len(r.pages)-1 {
-			a := r.slots(left)
-			b := r.slots(left + 1)
-			if len(a)+len(b) <= maxMergedSlots {
-				r = r.replace(left, 2, a, b)
-			}
-		}
+// rewrite replaces page k with a page that has the slots of a and b, and merges it with its
+// neighbors for as long as they fit together.
+func (r Ring[T]) rewrite(k int, a, b []slot[T]) Ring[T] {
+	r = r.replace(k, 1, a, b)
+	for r.fitsWithNext(k) {
+		r = r.replace(k, 2, r.slots(k), r.slots(k+1))
+	}
+	for left := k - 1; r.fitsWithNext(left); left-- {
+		r = r.replace(left, 2, r.slots(left), r.slots(left+1))
 	}
 	return r
+}
+
+// fitsWithNext reports whether pages k and k+1 exist and are small enough to be merged. The last
+// page is never merged, because it is still being filled.
+func (r Ring[T]) fitsWithNext(k int) bool {
+	return k >= 0 && k+1 < len(r.pages)-1 && len(r.slots(k))+len(r.slots(k+1)) <= maxMergedSlots
 }
 
 // replace replaces n pages from page k with one page that has the slots of a and b. Without slots
@@ -200,12 +207,13 @@ func (r Ring[T]) replace(k, n int, a, b []slot[T]) Ring[T] {
 	if own.filled > 0 || last {
 		pages = append(pages, own)
 	}
+	pages = append(pages, r.pages[k+n:]...)
 	if r.skipPage >= k+n {
-		r.skipPage += len(pages) - (k + n)
+		r.skipPage -= len(r.pages) - len(pages)
 	} else if r.skipPage >= k {
 		r.skip = 0
 	}
-	r.pages = append(pages, r.pages[k+n:]...)
+	r.pages = pages
 	if last {
 		r.tail = own.filled
 	}

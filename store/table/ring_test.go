@@ -132,6 +132,29 @@ func TestRingThatKeepsTheLastItemOfEachPageUsesFewPages(t *testing.T) {
 	}
 }
 
+// A page that has become small by skipping slots has not been compared with its neighbors. If it is
+// merged with one of them, the result may also fit together with the other.
+func TestMergedPageIsMergedAgain(t *testing.T) {
+	var r Ring[*int]
+	for range 100 * pageSize {
+		r = r.Add(new(int))
+	}
+	removeRange := func(from, to uint64) {
+		for number := from; number < to; number++ {
+			r = r.Remove(number)
+		}
+	}
+	for left := uint64(0); left < r.Next(); left += 2 * pageSize {
+		right := left + pageSize
+		removeRange(right+2, right+pageSize)
+		removeRange(left, right-1)
+		r = r.Remove(right + 1)
+	}
+	if r.Len() != 100 || len(r.pages) > 3 {
+		t.Errorf("%d items use %d pages, want 100 in at most 3", r.Len(), len(r.pages))
+	}
+}
+
 // A full history removes a record for each one that it adds. That is rarely its very first record,
 // because records of other kinds are kept for longer.
 func TestRemovingInOrderBehindOlderItemsCopiesFewPages(t *testing.T) {
