@@ -102,6 +102,14 @@ func pagesOf(r Ring[*int]) map[any][]slot[*int] {
 	return pages
 }
 
+func ringWithFullPages(pages int) Ring[*int] {
+	var r Ring[*int]
+	for range pages * pageSize {
+		r = r.Add(new(int))
+	}
+	return r
+}
+
 // One instance that changes all the time leaves large gaps between the items of other instances.
 func TestSparseRingUsesFewPages(t *testing.T) {
 	var r Ring[*int]
@@ -118,10 +126,7 @@ func TestSparseRingUsesFewPages(t *testing.T) {
 
 // Pages that lose their items from the front are merged like any others.
 func TestRingThatKeepsTheLastItemOfEachPageUsesFewPages(t *testing.T) {
-	var r Ring[*int]
-	for range 100 * pageSize {
-		r = r.Add(new(int))
-	}
+	r := ringWithFullPages(100)
 	for number := range r.Next() {
 		if number%pageSize != pageSize-1 {
 			r = r.Remove(number)
@@ -135,10 +140,7 @@ func TestRingThatKeepsTheLastItemOfEachPageUsesFewPages(t *testing.T) {
 // A page that has become small by skipping slots has not been compared with its neighbors. If it is
 // merged with one of them, the result may also fit together with the other.
 func TestMergedPageIsMergedAgain(t *testing.T) {
-	var r Ring[*int]
-	for range 100 * pageSize {
-		r = r.Add(new(int))
-	}
+	r := ringWithFullPages(100)
 	removeRange := func(from, to uint64) {
 		for number := from; number < to; number++ {
 			r = r.Remove(number)
@@ -158,10 +160,7 @@ func TestMergedPageIsMergedAgain(t *testing.T) {
 // A full history removes a record for each one that it adds. That is rarely its very first record,
 // because records of other kinds are kept for longer.
 func TestRemovingInOrderBehindOlderItemsCopiesFewPages(t *testing.T) {
-	var full Ring[*int]
-	for range 100 * pageSize {
-		full = full.Add(new(int))
-	}
+	full := ringWithFullPages(100)
 	allocations := testing.AllocsPerRun(1, func() {
 		r := full.Remove(0)
 		for number := uint64(2 * pageSize); number < r.Next(); number++ {
@@ -174,10 +173,7 @@ func TestRemovingInOrderBehindOlderItemsCopiesFewPages(t *testing.T) {
 }
 
 func TestUnchangedPagesKeepTheirVersion(t *testing.T) {
-	var r Ring[*int]
-	for range 100 * pageSize {
-		r = r.Add(new(int))
-	}
+	r := ringWithFullPages(100)
 	next := r.Add(new(int)).Remove(0).Remove(50 * pageSize)
 	old := pagesOf(r)
 	var changed []uint64
