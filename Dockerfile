@@ -1,6 +1,6 @@
 # Build the image in a clone: docker build -t muster:0.1.0 .
 
-ARG GO_IMAGE=docker.io/library/golang:1.26
+ARG GO_IMAGE=docker.io/library/golang:1.27
 
 FROM ${GO_IMAGE} AS build
 WORKDIR /src

@@ -2,6 +2,7 @@ package http
 
 import (
 	"bufio"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -29,11 +30,12 @@ import (
 
 // watchClient reads a watch and applies its events as a client does.
 type watchClient struct {
-	t         *testing.T
-	response  *nethttp.Response
-	body      *bufio.Reader
-	instances map[string][]string // ids by service
-	id        uint64              // of the last event that had one
+	t          *testing.T
+	response   *nethttp.Response
+	disconnect context.CancelFunc
+	body       *bufio.Reader
+	instances  map[string][]string // ids by service
+	id         uint64              // of the last event that had one
 }
 
 type watchEvent struct {
@@ -45,7 +47,9 @@ type watchEvent struct {
 // watch starts a watch. The caller must close it.
 func (n *network) watch(query string, headers ...string) *watchClient {
 	n.Helper()
-	r, err := nethttp.NewRequest("GET", "http://node.example/v1/watch?"+query, nil)
+	ctx, disconnect := context.WithCancel(n.Context())
+	n.Cleanup(disconnect)
+	r, err := nethttp.NewRequestWithContext(ctx, "GET", "http://node.example/v1/watch?"+query, nil)
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -60,12 +64,15 @@ func (n *network) watch(query string, headers ...string) *watchClient {
 	if response.StatusCode != 200 {
 		n.record(response).wantStatus(200)
 	}
-	return &watchClient{n.TB.(*testing.T), response, bufio.NewReader(response.Body), map[string][]string{}, 0}
+	return &watchClient{
+		t: n.TB.(*testing.T), response: response, disconnect: disconnect,
+		body: bufio.NewReader(response.Body), instances: map[string][]string{},
+	}
 }
 
 // close disconnects the client, and returns when the server has noticed that.
 func (c *watchClient) close() {
-	_ = c.response.Body.Close()
+	c.disconnect() // Closing the body is not enough, because net/http would first try to drain it.
 	synctest.Wait()
 }
 

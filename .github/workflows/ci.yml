@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init
     outputs:
       stages: ${{ steps.stages.outputs.names }}
@@ -47,7 +47,7 @@ jobs:
     timeout-minutes: 45
     # The job runs as root in Debian, because some tests need namespaces and mounts, and Ubuntu's Chromium is a snap.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --privileged --init --shm-size 1g --volume /dev:/dev
     steps:
       - uses: actions/checkout@v5

@@ -3,7 +3,7 @@ package consul
 import (
 	"errors"
 
-	"github.com/go-json-experiment/json"
+	"encoding/json/v2"
 )
 
 // Muster does not have Connect, Consul's service mesh. But tools that copy a catalog send its

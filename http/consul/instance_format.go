@@ -3,7 +3,7 @@ package consul
 import (
 	"maps"
 
-	"github.com/go-json-experiment/json"
+	"encoding/json/v2"
 
 	"github.com/musterhq/muster/registry"
 )
