@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
 	"go.opentelemetry.io/otel/metric/noop"
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
@@ -56,15 +55,12 @@ func traced(tracers trace.TracerProvider, h http.Handler) http.Handler {
 	if tracers == nil {
 		return h
 	}
-	h = otelhttp.NewHandler(h, "",
-		otelhttp.WithTracerProvider(tracers),
-		otelhttp.WithMeterProvider(noop.NewMeterProvider()),
-		otelhttp.WithPropagators(propagation.TraceContext{}),
-		otelhttp.WithSpanNameFormatter(spanName))
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// otelhttp replaces the body, but net/http must find its own in the original.
-		h.ServeHTTP(w, r.WithContext(r.Context()))
+	named := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		trace.SpanFromContext(r.Context()).SetName(r.Method + " " + callerOf(r).hostFor(r))
+		h.ServeHTTP(w, r)
 	})
+	return mesh.Handler(named,
+		mesh.WithTracerProvider(tracers),
+		mesh.WithMeterProvider(noop.NewMeterProvider()),
+		mesh.WithPropagator(propagation.TraceContext{}))
 }
-
-func spanName(_ string, r *http.Request) string { return r.Method + " " + callerOf(r).hostFor(r) }

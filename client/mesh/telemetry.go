@@ -346,11 +346,20 @@ func redactQuery(query string) string {
 }
 
 // Handler wraps h in a handler that continues the caller's trace and records metrics using
-// otelhttp. Options that are unrelated to telemetry are ignored.
+// otelhttp. The values of query parameters are redacted in the span. Options that are unrelated to
+// telemetry are ignored.
 func Handler(h http.Handler, opts ...Option) http.Handler {
 	o := newOptions(opts)
 	described := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		defer describe(trace.SpanFromContext(r.Context()), r)
+		span := trace.SpanFromContext(r.Context())
+		if span.IsRecording() {
+			// otelhttp has recorded the query, but it redacts only a few well-known parameters. The
+			// attribute is replaced before h runs, because h may change the URL or end the span.
+			if r.URL.RawQuery != "" {
+				span.SetAttributes(semconv.URLQuery(redactQuery(r.URL.RawQuery)))
+			}
+			defer recordRoute(span, r)
+		}
 		h.ServeHTTP(w, r)
 	})
 	traced := otelhttp.NewHandler(described, "",
@@ -366,14 +375,8 @@ func Handler(h http.Handler, opts ...Option) http.Handler {
 	})
 }
 
-// describe adds what otelhttp leaves out of a span. The route is known only after the request.
-func describe(span trace.Span, r *http.Request) {
-	if !span.IsRecording() {
-		return
-	}
-	if r.URL.RawQuery != "" {
-		span.SetAttributes(semconv.URLQuery(redactQuery(r.URL.RawQuery)))
-	}
+// recordRoute adds the route to a server span. It is known only after the request has been handled.
+func recordRoute(span trace.Span, r *http.Request) {
 	if at := strings.IndexByte(r.Pattern, '/'); at >= 0 { // A pattern can begin with a method and a host.
 		span.SetAttributes(semconv.HTTPRoute(r.Pattern[at:]))
 	}
