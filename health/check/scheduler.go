@@ -396,14 +396,9 @@ func (s *Scheduler) start(t *task, changed bool) {
 // runAt schedules the next run of a task. The caller holds the lock.
 func (s *Scheduler) runAt(t *task, when time.Time) {
 	wait := time.Until(when)
-	switch {
-	case wait <= 0:
-		// In Go 1.26, timers that are already due can crash the race detector in tests with virtual
-		// time.
-		go s.dispatch(t)
-	case t.timer == nil:
+	if t.timer == nil {
 		t.timer = time.AfterFunc(wait, func() { s.dispatch(t) })
-	default:
+	} else {
 		t.timer.Reset(wait)
 	}
 }

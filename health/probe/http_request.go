@@ -29,7 +29,7 @@ const (
 	// A check that finds no idle connection opens a new one.
 	maxIdleConns = 4096
 
-	// maxTransportAge is how long a transport is used. In Go 1.26, a transport never frees its
+	// maxTransportAge is how long a transport is used. In Go 1.27, a transport never frees its
 	// entry for an address whose last request left no idle connection. Most instances that have
 	// stopped leave such an entry.
 	maxTransportAge = 10 * time.Minute

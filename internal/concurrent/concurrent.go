@@ -97,9 +97,6 @@ func SleepAligned(ctx context.Context, interval time.Duration) bool {
 
 // Sleep waits for d and returns true. If ctx ends first, Sleep returns false immediately.
 func Sleep(ctx context.Context, d time.Duration) bool {
-	if d <= 0 { // In Go 1.26, timers that are already due can crash the race detector in tests with virtual time.
-		return ctx.Err() == nil
-	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	return Receive(ctx, timer.C) && ctx.Err() == nil

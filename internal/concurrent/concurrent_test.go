@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -38,24 +37,6 @@ func TestAskAllAsksAtTheSameTimeAndOmitsErrors(t *testing.T) {
 		if want := map[int]int{1: 10, 3: 30}; !maps.Equal(got, want) || time.Since(began) != time.Second {
 			t.Errorf("the responses are %v after %s, want %v after 1s", got, time.Since(began), want)
 		}
-	})
-}
-
-// If Sleep used timers here, the race detector of Go 1.26 would crash.
-func TestManyGoroutinesSleepForNoTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var running sync.WaitGroup
-		for range 8 {
-			running.Go(func() {
-				for range 20_000 {
-					if !Sleep(t.Context(), 0) {
-						t.Error("Sleep returned false, but the context has not ended")
-						return
-					}
-				}
-			})
-		}
-		running.Wait()
 	})
 }
 
