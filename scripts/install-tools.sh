@@ -4,7 +4,7 @@
 #   install-tools.sh DIR TOOL...
 #
 # micromamba installs those in the tables conda and runtime from conda-forge below DIR, and DIR/bin must be on PATH. npm installs those
-# of the form npm:NAME@VERSION into DIR/node_modules, which needs node24. apt installs the rest.
+# of the form npm:NAME@VERSION into DIR/node_modules, which needs node26. apt installs the rest.
 # promtool is unpacked from Debian's package into DIR/bin: conda-forge does not have it, and the package would start a Prometheus.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -18,11 +18,12 @@ declare -A conda=(
 )
 # Each of these gets an environment of its own, so that versions can coexist. The values are the package and the path of its program.
 declare -A runtime=(
-	[node20]='nodejs=20 bin/node' [node24]='nodejs=24 bin/node' [node26]='nodejs=26 bin/node' [dotnet]='dotnet-sdk=10 lib/dotnet/dotnet'
+	[node]='nodejs=26 bin/node' [node20]='nodejs=20 bin/node' [node24]='nodejs=24 bin/node' [node26]='nodejs=26 bin/node'
+	[dotnet]='dotnet-sdk=10 lib/dotnet/dotnet'
 )
 declare -A debian=(
 	[busybox]=busybox-static [chromium]='chromium fonts-dejavu-core' [dig]=bind9-dnsutils [dnsmasq]=dnsmasq-base [ip]=iproute2
-	[mariadb]=mariadb-client-core [mariadbd]=mariadb-server-core [mkfs.ext4]=e2fsprogs [nft]=nftables [node]=nodejs
+	[mariadb]=mariadb-client-core [mariadbd]=mariadb-server-core [mkfs.ext4]=e2fsprogs [nft]=nftables
 	[pg_ctlcluster]=postgresql [apt-ftparchive]=apt-utils [ssh-keygen]=openssh-client [systemd-nspawn]=systemd-container
 	[ansible-playbook]=ansible-core [javac]=default-jdk-headless [php]=php-cli [pkill]=procps
 )
@@ -32,6 +33,10 @@ present() {
 	case $1 in
 	node-* | python3-* | php-* | lib*-java) # Debian's package of a library
 		[[ $(dpkg-query -W -f '${db:Status-Status}' "$1" 2>/dev/null) == installed ]]
+		return
+		;;
+	node) # The examples need Node.js 26, and Debian's is older.
+		node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' 2>/dev/null
 		return
 		;;
 	npm:*) # node_modules can also have another version, as a dependency of another package.
@@ -87,7 +92,7 @@ for tool in "${runtimes[@]}"; do
 done
 
 if ((${#npm_packages[@]})); then
-	PATH=$dir/node24/bin:$PATH npm install --prefix "$dir" --ignore-scripts --no-audit --no-fund --loglevel error "${npm_packages[@]}"
+	PATH=$dir/node26/bin:$PATH npm install --prefix "$dir" --ignore-scripts --no-audit --no-fund --loglevel error "${npm_packages[@]}"
 fi
 
 if ((${#packages[@]})) || $unpack_promtool; then

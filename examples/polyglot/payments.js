@@ -4,30 +4,26 @@
 const http = require("node:http");
 const { json } = require("node:stream/consumers");
 
-if (!process.env.http_proxy) {
-  console.error("http_proxy is not set: start this application with muster run --proxy");
+// muster run --proxy sets both variables, which make fetch send its requests through the proxy.
+if (!process.env.http_proxy || process.env.NODE_USE_ENV_PROXY !== "1") {
+  console.error("start this application with muster run --proxy; if https_proxy is set, also set NODE_USE_ENV_PROXY=1");
   process.exit(2);
 }
-const proxy = new URL(process.env.http_proxy);
 const port = Number(process.argv[2]);
-const agent = new http.Agent({ keepAlive: true, timeout: 30_000 }); // closes idle connections before the proxy does
 
-// Calls a service. Node.js before 22.21 ignores http_proxy, so the call goes to the proxy with the service in the header Host.
-// In later versions, fetch(`http://${service}${path}`) is enough.
-// The trace headers connect it with the incoming request.
+// Calls a service by its name. The trace headers connect the call with the incoming request.
 async function get(service, path, incoming) {
-  const headers = { host: service };
+  const headers = {};
   for (const name of ["traceparent", "tracestate"]) {
     if (name in incoming.headers) headers[name] = incoming.headers[name];
   }
-  const response = await new Promise((resolve, reject) => {
-    http.get(proxy, { path, headers, agent, signal: AbortSignal.timeout(30_000) }, resolve).on("error", reject);
-  });
-  if (response.statusCode !== 200) {
-    response.resume();
-    throw new Error(`GET http://${service}${path}: status ${response.statusCode}`);
+  const url = `http://${service}${path}`;
+  const response = await fetch(url, { headers, signal: AbortSignal.timeout(30_000) });
+  if (!response.ok) {
+    await response.body?.cancel();
+    throw new Error(`GET ${url}: status ${response.status}`);
   }
-  return json(response);
+  return response.json();
 }
 
 // Returns the status and the body of the response.
@@ -58,8 +54,5 @@ server.listen(port, "127.0.0.1");
 
 // The process ends when the running requests have finished.
 for (const signal of ["SIGTERM", "SIGINT"]) {
-  process.on(signal, () => {
-    server.close();
-    server.closeIdleConnections();
-  });
+  process.on(signal, () => server.close());
 }
