@@ -67,9 +67,6 @@ linters:
     lll:
       line-length: 120
       tab-width: 4
-    modernize:
-      disable:
-        - slicesbackward # go fix of Go 1.26 does not have it
     nolintlint:
       require-explanation: true
       require-specific: true

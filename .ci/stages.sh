@@ -29,22 +29,6 @@ compile_race() {
 	CGO_ENABLED=1 compile "$1" -race "${@:2}"
 }
 
-# lint MODULE... runs `make check`. It takes more than a minute to build golangci-lint. So if micromamba is there, it installs
-# the same version from conda-forge instead.
-lint() {
-	local version dir
-	if ! command -v micromamba >/dev/null; then
-		make check LINTED="$*"
-		return
-	fi
-	version=$(go list -m -modfile=scripts/tools/go.mod -f '{{.Version}}' github.com/golangci/golangci-lint/v2)
-	dir=${XDG_CACHE_HOME:-$HOME/.cache}/muster-lint/$version
-	if [[ ! -x $dir/bin/golangci-lint ]]; then
-		micromamba create -q -y -p "$dir" --override-channels -c conda-forge "golangci-lint=${version#v}"
-	fi
-	make check LINTED="$*" LINTER="$dir/bin/golangci-lint"
-}
-
 # require PROGRAM... fails if a program is missing.
 require() {
 	local program
