@@ -21,8 +21,7 @@ func TestConcurrentProbes(t *testing.T) {
 				}
 			}()
 		}
-		time.Sleep(time.Second)
-		synctest.Wait()
+		synctest.Sleep(time.Second)
 		checkEqual(t, admitted.Load(), 1)
 		checkEqual(t, rejected.Load(), 49)
 		checkState(t, b, Closed)

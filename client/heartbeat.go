@@ -57,7 +57,7 @@ type lease struct {
 // deliver replaces a result that the owner has not taken yet. Only the loop of the TTL calls it.
 func (l *lease) deliver(result error) {
 	select {
-	case <-l.results:
+	case <-l.results: //nolint:errcheck // The new result replaces it.
 	default:
 	}
 	l.results <- result

@@ -177,8 +177,7 @@ func (m *registrationModel) checkWhenCalm() error {
 	m.hungResponses.Store(0)
 	time.Sleep(time.Minute)
 	index := m.leader.Node.Applied()
-	time.Sleep(DefaultTTL)
-	synctest.Wait()
+	synctest.Sleep(DefaultTTL)
 	if m.leader.Node.Applied() != index {
 		return errors.New("the writes do not end")
 	}

@@ -187,7 +187,7 @@ func withSuccessor(
 func (c *testCluster) expire() {
 	time.Sleep(time.Second) // A heartbeat that a node has not yet passed on would revive the lease.
 	i := c.state().Service("payments").Get("p1")
-	c.write(operation.ExpireLease{LeaseName: operation.LeaseName{Service: i.Service, ID: i.ID, Index: i.LeaseIndex}})
+	c.write(operation.ExpireLease{Service: i.Service, ID: i.ID, Index: i.LeaseIndex})
 }
 
 func TestFirstProcessReturnsWhenItsSuccessorIsGone(t *testing.T) {

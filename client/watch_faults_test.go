@@ -125,8 +125,7 @@ func TestInterruptedStreamsLeaveNoGoroutines(t *testing.T) {
 				n.intercept(nil)
 				time.Sleep(10 * time.Second)
 			}
-			time.Sleep(2 * time.Minute)
-			synctest.Wait()
+			synctest.Sleep(2 * time.Minute)
 			return runtime.NumGoroutine()
 		}
 		before := goroutinesAfter(1)

@@ -315,8 +315,7 @@ func TestFailedAcknowledgementIsRetried(t *testing.T) {
 		}()
 		time.Sleep(time.Second)
 		index := cluster.drain(t.Context(), "payments", "p1")
-		time.Sleep((150 + 300 + 600) * time.Millisecond) // the three delays with the most jitter
-		synctest.Wait()
+		synctest.Sleep((150 + 300 + 600) * time.Millisecond) // the three delays with the most jitter
 		if acks := n.acknowledged(); !slices.Contains(acks, index) || refused.Load() > 5 {
 			t.Errorf("acknowledged %v after %d refusals, want the last index after at most 5", acks, refused.Load())
 		}

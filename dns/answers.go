@@ -95,10 +95,10 @@ func (l *lookup) resolve(view node.View) int {
 // additional records.
 func (l *lookup) addTargets(view node.View) {
 	target := lookup{
-		Question: dns.Question{Qtype: dns.TypeANY},
-		server:   l.server,
-		limit:    l.limit,
-		names:    l.names,
+		Qtype:  dns.TypeANY,
+		server: l.server,
+		limit:  l.limit,
+		names:  l.names,
 	}
 	var records []dns.RR
 	for _, name := range l.targets {

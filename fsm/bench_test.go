@@ -117,8 +117,8 @@ func leased(tb testing.TB, leases, size, together int) (*Machine, []*raft.Log) {
 			index := uint64(1 + from/together)
 			begin.Operations = append(begin.Operations, operation.Register{Instance: i.Normalize()})
 			end.Operations = append(end.Operations, operation.ExpireLease{
-				LeaseName: operation.LeaseName{Service: i.Service, ID: i.ID, Index: index},
-				Cause:     operation.Cause{Period: 3e9, SeenBy: []string{"n1"}},
+				Service: i.Service, ID: i.ID, Index: index,
+				Cause: operation.Cause{Period: 3e9, SeenBy: []string{"n1"}},
 			})
 		}
 		mustApply(tb, m, entryOf(uint64(1+from/together), begin))

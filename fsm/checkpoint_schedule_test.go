@@ -40,8 +40,7 @@ func TestCheckpointIsWrittenAtIntervals(t *testing.T) {
 		if n := len(checkpoint.saved); n < 24 || n > 25 {
 			t.Errorf("saved %d times in fifty seconds; want 24 or 25", n)
 		}
-		time.Sleep(time.Hour) // of nothing
-		synctest.Wait()
+		synctest.Sleep(time.Hour) // of nothing
 		if n := len(checkpoint.saved); n > 26 {
 			t.Errorf("saved %d times, most of them without a change; want at most 26", n)
 		}

@@ -70,8 +70,8 @@ func TestFailedStartLeavesTheInstanceOfAnotherProcessAlone(t *testing.T) {
 
 	exit := &history.Exit{Exit: c.Start.Exit, Count: 1, First: 2e9}
 	want := &history.Transition{
-		Header: history.Header{Service: "orders", Index: 2, Term: 1, Time: 2e9, By: &c.By},
-		ID:     "i1", Version: "2", Address: "10.0.0.2", From: history.ConditionHealthy, To: history.ConditionHealthy,
+		Service: "orders", Index: 2, Term: 1, Time: 2e9, By: &c.By,
+		ID: "i1", Version: "2", Address: "10.0.0.2", From: history.ConditionHealthy, To: history.ConditionHealthy,
 		Cause: &history.Cause{Code: history.CauseStartFailed, Exit: exit},
 	}
 	if diff := cmp.Diff(want, m.History("orders", "i1", 2)[0], cmp.AllowUnexported(history.Header{})); diff != "" {

@@ -62,10 +62,12 @@ func acceptRunning(versions catalog.Versions, at registry.Revision) (rollouts re
 
 func newRollout(version string, at registry.Revision) registry.Rollout {
 	return registry.Rollout{
-		Version:        version,
-		State:          registry.RolloutRunning,
-		Cap:            FirstStepCap,
-		RolloutDetails: registry.RolloutDetails{ID: at.Index, StartedAt: at.Time, Since: at.Time},
+		Version:   version,
+		State:     registry.RolloutRunning,
+		Cap:       FirstStepCap,
+		ID:        at.Index,
+		StartedAt: at.Time,
+		Since:     at.Time,
 	}
 }
 

@@ -67,7 +67,6 @@ func (revokeToken) MinVersion() int  { return 1 }
 func (revokeToken) Idempotent() bool { return true }
 func (r revokeToken) Encode() []byte { return encodeCommand(kindRevokeToken, []byte(r)) }
 
-//nolint:unparam // All decoders have this signature.
 func decodeRevokeToken(b []byte) (Command, error) { return revokeToken(b), nil }
 
 // Validate does not repeat the ID in its error: the user may have given the secret instead.

@@ -32,7 +32,7 @@ func TestWriteOfAnotherTermIsRefused(t *testing.T) {
 	leased := registerOp("orders", "i1", "1")
 	leased.Instance.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
 	mustApply(t, m, entryOf(60, writeOf(leased))) // in term 2
-	expiry := operation.ExpireLease{LeaseName: operation.LeaseName{Service: "orders", ID: "i1", Index: 60}}
+	expiry := operation.ExpireLease{Service: "orders", ID: "i1", Index: 60}
 	decided := func(index, term uint64) (reply, *registry.Instance) {
 		r := mustApply(t, m, entryOf(index, Write{Term: term, Operations: []operation.Operation{expiry}}))[0]
 		i, err := m.Catalog().State().Instance("orders", "i1")

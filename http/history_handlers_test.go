@@ -49,7 +49,7 @@ func TestFailedStartChangesOnlyTheHistory(t *testing.T) {
 		}
 		want := &api.InstanceChange{
 			ID: "payments-1", Version: "2", Address: "10.0.0.8", From: "healthy", To: "healthy", Cause: "start_failed",
-			Exit: &api.Exit{Exit: registry.Exit{Status: 3}, Failed: true, Count: 1, First: time.Now()},
+			Exit: &api.Exit{Status: 3, Failed: true, Count: 1, First: time.Now()},
 		}
 		if diff := cmp.Diff(want, f.newestChange()); diff != "" {
 			t.Errorf("(-want +got):\n%s", diff)

@@ -185,8 +185,8 @@ func TestHistory(t *testing.T) {
 			wantStatus(200)
 		f.call("PUT", instance1+"/health", `{"check": "http", "status": "healthy"}`).wantStatus(200)
 		f.apply(operation.ExpireLease{
-			LeaseName: operation.LeaseName{Service: "payments", ID: "payments-1", Index: 1},
-			Cause:     operation.Cause{Period: registry.Duration(3 * time.Second), SeenBy: []string{"n2"}},
+			Service: "payments", ID: "payments-1", Index: 1,
+			Cause: operation.Cause{Period: registry.Duration(3 * time.Second), SeenBy: []string{"n2"}},
 		})
 		const later = "00.123456789"
 		transition := func(index int, seconds, message, change string) string {

@@ -23,13 +23,11 @@ func (h *handler) parseWatchRequest(w *response, r *nethttp.Request) (node.Watch
 	p := newParams(r)
 	joining := p.services(api.ParamNewService)
 	req := node.WatchRequest{
-		Selection: watch.Selection{
-			All:      p.flag(api.ParamAll),
-			Services: append(p.services(api.ParamService), joining...),
-			Joining:  joining,
-			Checksum: p.flag(api.ParamChecksum),
-			Query:    h.query(w, r, p),
-		},
+		All:         p.flag(api.ParamAll),
+		Services:    append(p.services(api.ParamService), joining...),
+		Joining:     joining,
+		Checksum:    p.flag(api.ParamChecksum),
+		Query:       h.query(w, r, p),
 		Consistency: p.minIndex(),
 		Transitions: p.flag(api.ParamTransitions),
 		Application: p.service(api.ParamCaller),

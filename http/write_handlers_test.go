@@ -273,7 +273,7 @@ func TestWriteTimeout(t *testing.T) {
 // It returns its id.
 func (f *fixture) openGateway() string {
 	f.Helper()
-	request := node.WatchRequest{Selection: watch.Selection{Services: []string{"payments"}}, Ack: "gateway"}
+	request := node.WatchRequest{Services: []string{"payments"}, Ack: "gateway"}
 	w, err := f.node.Node.Watch(f.Context(), node.Caller{}, request)
 	if err != nil {
 		f.Fatal(err)

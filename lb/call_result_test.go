@@ -34,8 +34,7 @@ func TestServerErrorsOpenNoBreaker(t *testing.T) {
 		if e := endpoints(s)["i0000"]; e.State != lb.Open || !errors.Is(e.LastFailure, errDown) {
 			t.Fatalf("after failures: %+v, want an open breaker with errDown", e)
 		}
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		end(lb.Outcome{Err: errStatus500, Result: lb.ServerError})
 		synctest.Wait()
 		if e := endpoints(s)["i0000"]; e.State != lb.Ready {
@@ -169,8 +168,7 @@ func TestStartOfResponseClosesBreaker(t *testing.T) {
 					call := acquire(t, s)
 					call.Done(lb.Outcome{Err: errDown})
 				}
-				time.Sleep(time.Minute)
-				synctest.Wait()
+				synctest.Sleep(time.Minute)
 				for range 10 {
 					call, err := s.Acquire(t.Context(), lb.Query{Stream: stream})
 					if err != nil {

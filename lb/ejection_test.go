@@ -56,13 +56,11 @@ func TestConsecutiveFailuresEjectForGrowingTime(t *testing.T) {
 				t.Fatalf("%d of 10 calls after four failures", n)
 			}
 			failCalls(t, s, "i0004", 5)
-			time.Sleep(duration - time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(duration - time.Millisecond)
 			if n := countCalls(t, s, 100)["i0004"]; n != 0 || endpoints(s)["i0004"].State != lb.Ejected {
 				t.Fatalf("%d of 100 calls in state %q, before %v have passed", n, endpoints(s)["i0004"].State, duration)
 			}
-			time.Sleep(time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(time.Millisecond)
 			if n := countCalls(t, s, 100)["i0004"]; n != 10 {
 				t.Fatalf("%d of 100 calls after %v, want 10", n, duration)
 			}

@@ -86,8 +86,7 @@ func TestIdleServiceIsNotWatched(t *testing.T) {
 		if s.Endpoints() == nil {
 			t.Error("the watch of a service in use has ended")
 		}
-		time.Sleep(10 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(10 * time.Minute)
 		if source.running.Load() != 0 || s.Endpoints() != nil {
 			t.Error("an idle service is still watched")
 		}

@@ -46,8 +46,7 @@ func TestOpenBreakerIsAvoidedAndHalfOpenBreakerProbed(t *testing.T) {
 			if n, state := countCalls(t, s, 1000)["i0002"], endpoints(s)["i0002"].State; n != 0 || state != lb.Open {
 				t.Errorf("%s: %d calls in state %q, want 0 and open", strategy, n, state)
 			}
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			probe := awaitCallTo(t, s, "i0002")
 			if n := countCalls(t, s, 100)["i0002"]; n != 0 {
 				t.Errorf("%s: %d calls during the probe, want 0", strategy, n)
@@ -70,12 +69,10 @@ func TestProbeThatNeverEnds(t *testing.T) {
 		id := first.Instance().ID
 		first.Done(lb.Outcome{Err: errDown})
 		synctest.Wait()
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		awaitCallTo(t, s, id)
 		for range 60 {
-			time.Sleep(time.Minute)
-			synctest.Wait()
+			synctest.Sleep(time.Minute)
 			if countCalls(t, s, 100)[id] > 0 {
 				return
 			}

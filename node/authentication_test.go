@@ -141,7 +141,7 @@ func TestNodeThatIsBehindRelaysNothingForARevokedToken(t *testing.T) {
 // openWatch opens an acknowledging watch with the name "shop" on the follower, and returns its id.
 func (c cluster) openWatch(t *testing.T, secret auth.Secret) (id string, lose func()) {
 	t.Helper()
-	request := node.WatchRequest{Selection: watch.Selection{Services: []string{"web"}}, Ack: "shop"}
+	request := node.WatchRequest{Services: []string{"web"}, Ack: "shop"}
 	w, err := c.follower.Node.Watch(t.Context(), callerAt(t, c.follower, secret), request)
 	if err != nil {
 		t.Fatal(err)

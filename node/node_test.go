@@ -14,7 +14,6 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
-	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/history"
@@ -213,7 +212,7 @@ func TestDrainWaitsForAWatchOnAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
 		w, err := c.follower.Node.Watch(t.Context(), node.Caller{},
-			node.WatchRequest{Selection: watch.Selection{All: true}, Ack: "gateway"})
+			node.WatchRequest{All: true, Ack: "gateway"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -227,7 +226,7 @@ func TestDrainWaitsForAWatchOnAnotherNode(t *testing.T) {
 
 func TestWatchAndLongPollCloseTheirSubscriptions(t *testing.T) {
 	c := newCluster(t)
-	w, err := c.leader.Node.Watch(t.Context(), node.Caller{}, node.WatchRequest{Selection: watch.Selection{All: true}})
+	w, err := c.leader.Node.Watch(t.Context(), node.Caller{}, node.WatchRequest{All: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 func TestWatchCreatesItsEventsAfterItHasWaitedInTheQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
-		request := node.WatchRequest{Selection: watch.Selection{All: true}}
+		request := node.WatchRequest{All: true}
 		w, err := c.leader.Node.Watch(t.Context(), node.Caller{}, request)
 		if err != nil {
 			t.Fatal(err)

@@ -170,13 +170,11 @@ func (c Change) operation() api.BatchOperation {
 		}}
 	case Report:
 		return api.BatchOperation{Health: &api.BatchHealth{
-			Service: i.Service,
-			ID:      i.ID,
-			HealthReport: api.HealthReport{
-				Status:         c.Health.Status,
-				Output:         c.Health.Output,
-				RegistrationID: i.RegistrationID,
-			},
+			Service:        i.Service,
+			ID:             i.ID,
+			Status:         c.Health.Status,
+			Output:         c.Health.Output,
+			RegistrationID: i.RegistrationID,
 		}}
 	default:
 		return api.BatchOperation{Register: &i}

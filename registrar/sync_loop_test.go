@@ -138,8 +138,7 @@ func entriesOf(owner, list string) (entries []Entry) {
 // want waits, and then expects instances in the form of [entriesOf]. ! is each instance that is not discoverable.
 func (f *fixture) want(after time.Duration, want string) {
 	f.Helper()
-	time.Sleep(after)
-	synctest.Wait()
+	synctest.Sleep(after)
 	response, _ := apiclient.Do(f.Context(), f.client,
 		apiclient.Discover("web", apiclient.Query{Status: registry.StatusAny}))
 	got := ""

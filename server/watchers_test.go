@@ -200,7 +200,7 @@ func TestCallsAboutOneNodeAreRelayed(t *testing.T) {
 		ctx, caller := t.Context(), node.Caller{}
 		nodes := network.startCluster()
 		owner, other := nodes[0], nodes[1].node
-		opened, err := owner.node.Watch(ctx, caller, node.WatchRequest{Selection: watch.Selection{All: true}, Ack: "w"})
+		opened, err := owner.node.Watch(ctx, caller, node.WatchRequest{All: true, Ack: "w"})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -82,7 +82,10 @@ func registryTable(
 	add func(l *catalog.Loader, key, value []byte) error,
 ) Table {
 	return Table{
-		Schema:     Schema{Kind: kind, Name: name, InBackup: true, OnRestore: Replace},
+		Kind:       kind,
+		Name:       name,
+		InBackup:   true,
+		OnRestore:  Replace,
 		inRegistry: content,
 		load:       func(l *Loader, key, value []byte) error { return add(l.Registry, key, value) },
 	}

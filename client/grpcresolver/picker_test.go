@@ -147,8 +147,7 @@ func TestNewConnectionsShareAPicker(t *testing.T) {
 			if n := cc.conns(); n < c.atOnce {
 				t.Errorf("%d of %d connections are used immediately, want %d", n, c.instances, c.atOnce)
 			}
-			time.Sleep(batchDelay)
-			synctest.Wait()
+			synctest.Sleep(batchDelay)
 			if n := cc.conns(); n != c.instances {
 				t.Errorf("%d of %d connections are used after the delay", n, c.instances)
 			}

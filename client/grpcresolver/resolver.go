@@ -191,14 +191,11 @@ func (b *builder) Build(
 // withoutPort removes the port from a target such as payments:8080, because the registry knows the
 // ports.
 func withoutPort(endpoint string) string {
-	colon := strings.LastIndexByte(endpoint, ':')
-	if colon < 0 {
-		return endpoint
-	}
-	if _, err := strconv.ParseUint(endpoint[colon+1:], 10, 16); err != nil {
+	service, port, found := strings.CutLast(endpoint, ":")
+	if _, err := strconv.ParseUint(port, 10, 16); !found || err != nil {
 		return endpoint // Names of services can contain colons.
 	}
-	return endpoint[:colon]
+	return service
 }
 
 // serviceResolver watches one service for one gRPC client.

@@ -229,7 +229,8 @@ func TestDeprecatedDialFunctions(t *testing.T) {
 		dials.Add(1)
 		return net.Dial(network, address)
 	}
-	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial}) // deprecated, but applications still use them
+	//nolint:staticcheck // The fields are deprecated, but applications still use them.
+	base := WithBase(&http.Transport{Dial: dial, DialTLS: dial})
 	for _, scheme := range []string{"http", "https"} {
 		r, err := s.client(base).Get(scheme + "://payments/")
 		checkResponse(t, r, err, 200, "200 ")
@@ -474,8 +475,7 @@ func TestUnusedServicesAreFreed(t *testing.T) {
 				response.Body.Close()
 			}
 		}
-		time.Sleep(11 * time.Minute)
-		synctest.Wait()
+		synctest.Sleep(11 * time.Minute)
 		if n := len(slices.Collect(tr.calledServices)) + len(tr.instances.services); n > 0 {
 			t.Errorf("%d entries are left, want none", n)
 		}

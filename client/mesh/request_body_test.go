@@ -13,7 +13,7 @@ import (
 
 // next opens the body for a try that is never canceled.
 func (b *requestBody) next() (io.ReadCloser, error) {
-	return b.openFor(&try{call: new(call), contender: contender{ctx: context.Background()}})
+	return b.openFor(&try{call: new(call), ctx: context.Background()})
 }
 
 func newTestBody(r io.ReadCloser, getBody func() (io.ReadCloser, error)) *requestBody {

@@ -105,7 +105,7 @@ func (s slowStorage) TestWrite(size int) error {
 func (w *testNetwork) newNode(name string, change ...func(*testConfig)) *testNode {
 	w.hosts++
 	n := &testNode{t: w.t, network: w, host: fmt.Sprint("127.0.0.", w.hosts), logs: &clustertest.Logs{}}
-	n.config = testConfig{Name: name, DataDir: w.t.TempDir(), CommandVersion: 1, Config: Config{Multiplier: 1}}
+	n.config = testConfig{Name: name, DataDir: w.t.TempDir(), CommandVersion: 1, Multiplier: 1}
 	for _, f := range change {
 		f(&n.config)
 	}

@@ -117,8 +117,7 @@ func TestLeaderStepsDownForAVoterThatCanLead(t *testing.T) {
 func TestWritesAreRejectedWhileNoVoterCanLead(t *testing.T) {
 	runStepDownMonitor(t, func(p *fakeVoters, r *stepDownMonitor) {
 		p.set(func() { p.unableToLead["n1"], p.unableToLead["n2"], p.down["n3"] = true, true, true })
-		time.Sleep(time.Minute)
-		synctest.Wait()
+		synctest.Sleep(time.Minute)
 		if err := r.refusal(); !errors.Is(err, fault.ErrDiskFull) || len(p.transferred()) > 0 {
 			t.Errorf("writes fail with %v, transferred to %v, want ErrDiskFull and no transfer", err, p.transferred())
 		}
@@ -127,8 +126,7 @@ func TestWritesAreRejectedWhileNoVoterCanLead(t *testing.T) {
 			t.Errorf("after the node can lead again: %v", err)
 		}
 		p.set(func() { p.unableToLead["n1"], p.down["n3"] = true, false })
-		time.Sleep(2 * maxStepDownPause)
-		synctest.Wait()
+		synctest.Sleep(2 * maxStepDownPause)
 		if got := p.transferred(); !slices.Equal(got, []string{"n3"}) {
 			t.Errorf("transferred to %v, want n3", got)
 		}
@@ -139,8 +137,7 @@ func TestStepDownBacksOff(t *testing.T) {
 	runStepDownMonitor(t, func(p *fakeVoters, _ *stepDownMonitor) {
 		p.set(func() { p.unableToLead["n1"] = true })
 		for range 600 { // ten minutes with an election per second
-			time.Sleep(time.Second)
-			synctest.Wait()
+			synctest.Sleep(time.Second)
 			p.elect("n1")
 		}
 		if n := len(p.transferred()); n < 10 || n > 30 {
@@ -152,14 +149,12 @@ func TestStepDownBacksOff(t *testing.T) {
 func TestFailedTransferIsRetried(t *testing.T) {
 	runStepDownMonitor(t, func(p *fakeVoters, r *stepDownMonitor) {
 		p.set(func() { p.unableToLead["n1"], p.err = true, errors.New("too far behind") })
-		time.Sleep(canLeadInterval)
-		synctest.Wait()
+		synctest.Sleep(canLeadInterval)
 		if err := r.refusal(); !errors.Is(err, fault.ErrDiskFull) {
 			t.Errorf("writes fail with %v, want ErrDiskFull", err)
 		}
 		p.set(func() { p.err = nil })
-		time.Sleep(2 * minStepDownPause)
-		synctest.Wait()
+		synctest.Sleep(2 * minStepDownPause)
 		if p.IsLeader() {
 			t.Error("n1 is still the leader")
 		}

@@ -93,7 +93,7 @@ func (w *routeWatcher) check(ctx context.Context, leader string) (view leaderVie
 		w.found = ""
 	}
 
-	direct := leaderView{route: route{leader: leader}}
+	direct := leaderView{leader: leader}
 	if leader == w.id {
 		return direct, true
 	}

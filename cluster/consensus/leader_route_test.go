@@ -226,7 +226,7 @@ func TestChooseRoute(t *testing.T) {
 			var members peer.View
 			for id, status := range c.statuses {
 				members = append(members, peer.Entry{
-					Member: peer.Member{RaftID: id}, Status: peer.Status{RaftStatus: status}, RespondedAt: asked,
+					RaftID: id, Status: peer.Status{RaftStatus: status}, RespondedAt: asked,
 				})
 			}
 			if got := chooseRoute(members, "self", failing); got != c.want {

@@ -65,7 +65,7 @@ func (l *leadership) follow(leader string) (previous string) {
 	if previous != leader {
 		l.leader = leader
 		l.since = time.Now()
-		l.view = leaderView{route: route{leader: leader}}
+		l.view = leaderView{leader: leader}
 		l.signal()
 	}
 	return previous

@@ -13,7 +13,7 @@ func TestGossipLogger(t *testing.T) {
 	t.Parallel()
 	logs := &clustertest.Logs{}
 	g, _ := New(Config{}, peer.Info{RaftID: "self"}, nil, logs.Logger())
-	g.known["01ABC"] = knownNode{Info: peer.Info{Name: "n2", GossipAddr: "10.0.0.2:7302"}}
+	g.known["01ABC"] = knownNode{Name: "n2", GossipAddr: "10.0.0.2:7302"}
 	log := gossipLogger(g)
 	log.Print("[ERR] memberlist: first")
 	log.Print("[WARN] memberlist: second")

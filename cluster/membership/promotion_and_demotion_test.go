@@ -21,7 +21,7 @@ func healthyView(voters, nonvoters int) (view peer.View) {
 	for i := range voters + nonvoters {
 		info := peer.Info{RaftID: fmt.Sprint("r", i), Name: fmt.Sprint("n", i), PeerAddr: "old:1"}
 		status := peer.Status{
-			Info: info, Links: links, RaftStatus: peer.RaftStatus{Term: 1, Leader: "r0", Current: true},
+			Info: info, Links: links, Term: 1, Leader: "r0", Current: true,
 		}
 		view = append(view, peer.Entry{Member: info.Member(), Status: status, RespondedAt: time.Now()})
 		view[i].Voter, links[info.RaftID] = i < voters, ""

@@ -24,7 +24,7 @@ func healthyView(voters, replicas int) (v View) {
 	}
 	for i, id := range ids {
 		v = append(v,
-			Entry{Member: Member{RaftID: id, Name: id, Voter: i < voters}, RespondedAt: time.Now(), Status: Status{
+			Entry{RaftID: id, Name: id, Voter: i < voters, RespondedAt: time.Now(), Status: Status{
 				RaftStatus: RaftStatus{State: "follower", Term: 2, Leader: "n0", Voters: ids[:voters], Current: true},
 				Links:      maps.Clone(links),
 			}})

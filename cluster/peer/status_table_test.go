@@ -48,7 +48,7 @@ func openTables(t *testing.T) (a *Table, hanging *atomic.Bool) {
 			if m.RaftID == "b" && hanging.Load() {
 				<-t.Context().Done()
 			}
-			return Status{Info: Info{Name: m.Name}}
+			return Status{Name: m.Name}
 		})
 		d.Start(fixedRaft{})
 		go d.Port.Serve() //nolint:errcheck // ends with the port

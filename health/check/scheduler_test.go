@@ -112,8 +112,7 @@ func (s *schedulerTest) respond(address string, outcome probe.Outcome, delay tim
 
 // after waits and returns the probes and runs since the last call.
 func (s *schedulerTest) after(d time.Duration) (probes []probed, runs []Run) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	probes, runs = s.probes, s.runs

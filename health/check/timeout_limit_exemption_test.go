@@ -65,7 +65,7 @@ func TestExpiredInstancesAndThoseInMaintenanceDoNotCount(t *testing.T) {
 			next.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
 			_, _ = c.apply(operation.Register{Instance: next.Normalize()})
 			return operation.ExpireLease{
-				LeaseName: operation.LeaseName{Service: "payments", ID: id, Index: c.current().Index()},
+				Service: "payments", ID: id, Index: c.current().Index(),
 			}
 		},
 		"maintenance": func(_ *testCluster, id string) operation.Operation {

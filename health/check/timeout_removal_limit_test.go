@@ -122,7 +122,7 @@ func TestOnlyInstancesInDiscoveryRaiseTheLimit(t *testing.T) {
 			next.Lease = &registry.Lease{TTL: registry.Duration(time.Second)}
 			e.apply(operation.Register{Instance: next.Normalize()})
 			return operation.ExpireLease{
-				LeaseName: operation.LeaseName{Service: "payments", ID: id, Index: e.state.Index()},
+				Service: "payments", ID: id, Index: e.state.Index(),
 			}
 		},
 		"maintenance": func(_ *evaluatorTest, id string) operation.Operation {

@@ -1,9 +1,8 @@
 package consul
 
 import (
-	"errors"
-
 	"encoding/json/v2"
+	"errors"
 )
 
 // Muster does not have Connect, Consul's service mesh. But tools that copy a catalog send its

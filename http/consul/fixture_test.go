@@ -240,6 +240,5 @@ func (b blocked) wantWoken(text string) {
 }
 
 func sleep(d time.Duration) {
-	time.Sleep(d)
-	synctest.Wait()
+	synctest.Sleep(d)
 }

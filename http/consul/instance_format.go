@@ -1,9 +1,8 @@
 package consul
 
 import (
-	"maps"
-
 	"encoding/json/v2"
+	"maps"
 
 	"github.com/musterhq/muster/registry"
 )

@@ -32,7 +32,7 @@ type Try struct {
 
 // NoInstance is the try of a call that has found no instance.
 func NoInstance() Try {
-	return Try{Outcome: Outcome{Result: api.ResultNoInstance}, Latency: NotMeasured}
+	return Try{Result: api.ResultNoInstance, Latency: NotMeasured}
 }
 
 const (

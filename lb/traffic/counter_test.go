@@ -32,7 +32,7 @@ func TestTriesAtOneInstanceFollowItsVersion(t *testing.T) {
 	for _, version := range []string{"1.0", "2.0"} {
 		i := &registry.Instance{ID: "p1", Metadata: map[string]string{"version": version}}
 		for range 2 {
-			c.AddTry("payments", Try{Outcome: Outcome{Result: api.ResultSuccess}, Instance: i})
+			c.AddTry("payments", Try{Result: api.ResultSuccess, Instance: i})
 			c.AddCall("payments", 0, false)
 			if got := c.TakeReports("web")[0].Tries; len(got) != 1 || got[0].Version != version {
 				t.Errorf("got %+v, want a try at version %s", got, version)

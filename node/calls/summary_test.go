@@ -68,9 +68,9 @@ func TestSummaryOfAService(t *testing.T) {
 		const ms = registry.Duration(time.Millisecond)
 		type results = map[api.Result]uint64
 		want := api.ServiceCalls{
-			Service:   "payments",
-			CallStats: api.CallStats{Rate: 4, FailedRatio: 0.2, Failing: true, RetryRatio: 0.2, P99: ms},
-			Results:   results{"success": 15, "4xx": 1, "5xx": 4, "no_instance": 1},
+			Service: "payments",
+			Rate:    4, FailedRatio: 0.2, Failing: true, RetryRatio: 0.2, P99: ms,
+			Results: results{"success": 15, "4xx": 1, "5xx": 4, "no_instance": 1},
 			Versions: []api.VersionTries{
 				{Version: "1.0", Tries: 15, TrafficRatio: 0.75, P99: 220 * ms, Results: results{"success": 15}},
 				{
@@ -136,9 +136,9 @@ func TestTotalsOfNodesAreMerged(t *testing.T) {
 	var totals []*total
 	for age, cause := range []string{"timeout", "status 500"} {
 		totals = append(totals,
-			&total{key: key{Service: "a"}, sum: sum{Count: 1}},
+			&total{Service: "a", Count: 1},
 			&total{
-				key: key{Service: "a", Name: "a1", Kind: kindInstance}, sum: sum{Failed: 2}, Cause: cause,
+				Service: "a", Name: "a1", Kind: kindInstance, Failed: 2, Cause: cause,
 				Failing: age == 0, Newest: time.Duration(age),
 			})
 	}

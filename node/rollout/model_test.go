@@ -129,7 +129,7 @@ func (m *model) stopInstance(t *rapid.T) {
 	case "expires":
 		i, err := m.leader.Machine.Catalog().State().Instance(service, id)
 		m.must(err)
-		expire := operation.ExpireLease{LeaseName: operation.LeaseName{Service: service, ID: id, Index: i.LeaseIndex}}
+		expire := operation.ExpireLease{Service: service, ID: id, Index: i.LeaseIndex}
 		_, err = m.leader.Node.Decide(t.Context(), 0, []operation.Operation{expire})
 		m.must(err)
 		m.instances[id] = modelInstance{expired: true}

@@ -154,8 +154,7 @@ func (s *site) copies(service string) []*registry.Instance {
 // wantCopies waits, and then expects the sorted addresses of the copies of web. They must be healthy.
 func (s *site) wantCopies(after time.Duration, want string) {
 	s.Helper()
-	time.Sleep(after)
-	synctest.Wait()
+	synctest.Sleep(after)
 	if got := addressesOf(s.copies("web")); got != want {
 		s.Fatalf("%s has the copies %q, want %q\n%s", s.name, got, want, &s.log)
 	}

@@ -143,8 +143,7 @@ func (f *fakeEngine) send(action events.Action, id, signal string) {
 
 func (f *fakeEngine) want(after time.Duration, want string) {
 	f.Helper()
-	time.Sleep(after)
-	synctest.Wait()
+	synctest.Sleep(after)
 	if got := f.last.Load(); got != want {
 		f.Fatalf("got %q, want %q", got, want)
 	}

@@ -133,7 +133,7 @@ func (a engineAPI) followEvents(ctx context.Context, to chan<- events.Message) {
 			select {
 			case event := <-stream.Messages:
 				send(event)
-			case <-stream.Err: // If the engine is down, the next list reports it.
+			case <-stream.Err: //nolint:errcheck // If the engine is down, the next list reports it.
 				open = false
 			}
 		}

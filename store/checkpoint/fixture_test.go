@@ -144,10 +144,10 @@ func recordKeys(r store.IdempotencyRecords) (keys []string) {
 
 func newTransition(n uint64) *history.Transition {
 	return &history.Transition{
-		Header: history.Header{Service: "orders", Index: n, Term: n / 10, Time: int64(n)},
-		ID:     fmt.Sprint("i", n),
-		To:     history.ConditionHealthy,
-		Cause:  &history.Cause{Code: history.CauseRegistered},
+		Service: "orders", Index: n, Term: n / 10, Time: int64(n),
+		ID:    fmt.Sprint("i", n),
+		To:    history.ConditionHealthy,
+		Cause: &history.Cause{Code: history.CauseRegistered},
 	}
 }
 

@@ -125,8 +125,8 @@ func FuzzDecodeOperation(f *testing.F) {
 	f.Add(
 		encodeOperation(
 			operation.ExpireLease{
-				LeaseName: operation.LeaseName{Service: "a", ID: "1", Index: 3},
-				Cause:     operation.Cause{SeenBy: []string{"n1"}},
+				Service: "a", ID: "1", Index: 3,
+				Cause: operation.Cause{SeenBy: []string{"n1"}},
 			},
 		),
 	)

@@ -35,8 +35,7 @@ func (d *fakeDisk) set(free uint64, err error) {
 	d.mu.Lock()
 	d.free, d.err = free, err
 	d.mu.Unlock()
-	time.Sleep(interval)
-	synctest.Wait()
+	synctest.Sleep(interval)
 }
 
 func (d *fakeDisk) requireLogged(t *testing.T, text string, want int) {

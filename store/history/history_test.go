@@ -50,7 +50,7 @@ func TestHashOfHistory(t *testing.T) {
 func TestTransitionsShareTheirCauseAndClient(t *testing.T) {
 	var h History
 	for n, node := range []string{"n1", "n1", "n2"} {
-		cause := Cause{Code: CauseLeaseExpired, Cause: operation.Cause{Period: 3, SeenBy: []string{node}}}
+		cause := Cause{Code: CauseLeaseExpired, Period: 3, SeenBy: []string{node}}
 		h = h.Add(newTransition(uint64(n), cause))
 	}
 	a, b, c := transitionAt(h, 0), transitionAt(h, 1), transitionAt(h, 2)
@@ -85,8 +85,8 @@ func sampleRecords() []Record {
 			Cause: &Cause{
 				Code: CauseExited, NewProcess: true, NewVersion: true, Check: "f", Text: "g", Host: "h",
 				Changes: changes,
-				Cause:   operation.Cause{SeenBy: []string{"n1"}, Period: 6, Since: operation.SinceNodeLost},
-				Exit:    &Exit{Exit: registry.Exit{Status: 7, Signal: "SIGKILL"}, Count: 8, First: 9},
+				SeenBy:  []string{"n1"}, Period: 6, Since: operation.SinceNodeLost,
+				Exit: &Exit{Status: 7, Signal: "SIGKILL", Count: 8, First: 9},
 			},
 		},
 		&PolicyChange{Header: header, Deleted: true, Changes: changes},

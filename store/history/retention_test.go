@@ -272,9 +272,8 @@ func TestSizesAreNotUnderestimated(t *testing.T) {
 	for name, next := range map[string]func(n int) Record{
 		"registration": func(n int) Record { return transitionOf(n, Cause{Code: CauseRegistered}) },
 		"check": func(n int) Record {
-			return transitionOf(n, Cause{Code: CauseCheckFailed, Check: "http", Text: idOf(n), Cause: operation.Cause{
-				SeenBy: []string{"n1", "n2"},
-			}})
+			return transitionOf(n, Cause{Code: CauseCheckFailed, Check: "http", Text: idOf(n),
+				SeenBy: []string{"n1", "n2"}})
 		},
 		"exit": func(n int) Record { return transitionOf(n, Cause{Code: CauseExited, Exit: &Exit{Count: n}}) },
 		"policy": func(n int) Record {

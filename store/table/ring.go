@@ -77,7 +77,7 @@ func (r Ring[T]) Since(number uint64) iter.Seq2[uint64, T] {
 // Backward returns all items in descending order.
 func (r Ring[T]) Backward() iter.Seq2[uint64, T] {
 	return func(yield func(uint64, T) bool) {
-		for k := len(r.pages) - 1; k >= 0; k-- {
+		for k := range slices.Backward(r.pages) {
 			for _, s := range slices.Backward(r.slots(k)) {
 				if !yield(s.number, s.item) {
 					return

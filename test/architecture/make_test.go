@@ -29,10 +29,10 @@ func TestMakeTestReportsFailures(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			files := fstest.MapFS{
-				"go.mod":                  {Data: []byte("module example\ngo 1.26\n")},
+				"go.mod":                  {Data: []byte("module example\ngo 1.27\n")},
 				"cmd/muster/main.go":      {Data: []byte("package main; func main() {}")},
 				"server/p_test.go":        {Data: []byte(passingTest)},
-				"test/go.mod":             {Data: []byte("module example/test\ngo 1.26\n")},
+				"test/go.mod":             {Data: []byte("module example/test\ngo 1.27\n")},
 				"test/failover/p_test.go": {Data: []byte(passingTest)},
 			}
 			files[test.file].Data = []byte(test.source)

@@ -123,7 +123,7 @@ func f(p struct{ x, y int }, a, b bool, err error) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string]string{"go.mod": "module p\ngo 1.26\n", "p.go": source} {
+	for name, text := range map[string]string{"go.mod": "module p\ngo 1.27\n", "p.go": source} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -243,7 +243,7 @@ func (s *site) startVersion(version string) instance {
 			Nodes: s.URLs(), Service: service, TTL: leaseTTL,
 			CAFile: s.caFile(), Token: s.createToken(service, "--service", service),
 		},
-		Behavior: fakeservice.Behavior{Version: version, Latency: 10 * time.Millisecond},
+		Version: version, Latency: 10 * time.Millisecond,
 	})}
 }
 
@@ -256,9 +256,9 @@ func (s *site) startUnderRun(flags ...string) instance {
 		"--addr", s.Addresses(), "--ca-file", s.caFile(), "--token-file", filepath.Join(s.dir, "payments.token"),
 	}
 	return instance{machine: m, Instance: fakeservice.Start(s.t, fakeservice.Config{
-		Listen:   "127.0.0.1:8001",
-		Prefix:   slices.Concat(m.Prefix(), run, flags, []string{"--"}),
-		Behavior: fakeservice.Behavior{Version: s.Name, Latency: 10 * time.Millisecond},
+		Listen:  "127.0.0.1:8001",
+		Prefix:  slices.Concat(m.Prefix(), run, flags, []string{"--"}),
+		Version: s.Name, Latency: 10 * time.Millisecond,
 	})}
 }
 

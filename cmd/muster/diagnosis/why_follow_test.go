@@ -15,7 +15,6 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/client/apiclient"
-	"github.com/musterhq/muster/registry"
 )
 
 const testOutageAfter = 10 * time.Second
@@ -89,8 +88,7 @@ func (h *followed) fail(err error) { h.change(func() { h.err = err }) }
 // want waits for the next read, and checks the lines since the previous call, without their times.
 func (h *followed) want(lines ...string) {
 	h.t.Helper()
-	time.Sleep(followInterval)
-	synctest.Wait()
+	synctest.Sleep(followInterval)
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if diff := cmp.Diff(lines, h.printed); diff != "" {
@@ -239,7 +237,7 @@ func TestFollowThinsOutACrashLoop(t *testing.T) {
 			time.Sleep(3 * time.Second)
 		}
 		h.want("crash  run 3", "crash  run 12")
-		h.add(crashOf("run", 16, &api.Exit{Exit: registry.Exit{Signal: "SIGKILL"}, Count: 1}))
+		h.add(crashOf("run", 16, &api.Exit{Signal: "SIGKILL", Count: 1}))
 		h.want("crash  run 16")
 
 		time.Sleep(crashLoopGap)

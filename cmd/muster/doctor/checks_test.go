@@ -26,7 +26,7 @@ func healthySurvey() *survey {
 		id := fmt.Sprintf("n%d", i+1)
 		tls := &auth.Status{ExpiresAt: nextYear, CAExpiresAt: nextYear, GossipKeys: []string{"a"}}
 		s.nodes = append(s.nodes, &node{
-			Node:        api.Node{ID: id, RaftID: id, Role: "voter", State: state, Health: api.NodeHealthy, TLS: tls},
+			ID: id, RaftID: id, Role: "voter", State: state, Health: api.NodeHealthy, TLS: tls,
 			self:        api.Self{State: state, AppliedIndex: 9, Version: "v1"},
 			clockOffset: time.Hour,
 			diagnosis: api.Diagnosis{
@@ -140,8 +140,8 @@ func TestChecks(t *testing.T) {
 
 		"failing calls": {func(s *survey) {
 			s.calls.Services = []api.ServiceCalls{
-				{CallStats: api.CallStats{FailedRatio: 0.009}},
-				{CallStats: api.CallStats{FailedRatio: 0.01, Failing: true}},
+				{FailedRatio: 0.009},
+				{FailedRatio: 0.01, Failing: true},
 			}
 		}, "warning calls"},
 		"failing instance": {func(s *survey) {

@@ -24,7 +24,7 @@ func TestLeaderDoesNotRespondForFailedNode(t *testing.T) {
 		_ = json.NewEncoder(w).Encode(api.Self{RaftID: "n2"})
 	}))
 	defer follower.Close()
-	n := node{Node: api.Node{RaftID: "n2", HTTP: follower.URL}}
+	n := node{RaftID: "n2", HTTP: follower.URL}
 	client, err := apiclient.New(n.HTTP)
 	if err != nil {
 		t.Fatal(err)

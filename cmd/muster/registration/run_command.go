@@ -48,7 +48,7 @@ type runFlags struct {
 
 // Run returns the command 'muster run'.
 func Run(p *cli.Program) *cobra.Command {
-	r := runFlags{registrationFlags: registrationFlags{metadata: cli.KeyValues{}}}
+	r := runFlags{metadata: cli.KeyValues{}}
 	cmd := &cobra.Command{
 		Use:   "run SERVICE [flags] [-- COMMAND [ARGUMENT...]]",
 		Short: "Run an application and keep it registered",

@@ -10,10 +10,10 @@ import (
 
 func running() api.Rollout {
 	return api.Rollout{
-		Service:        "payments",
-		RolloutSummary: api.RolloutSummary{Version: strings.Repeat("f", 40), State: registry.RolloutRunning, Share: 5},
-		ID:             7,
-		Progress:       &api.RolloutProgress{Step: 1, Duration: registry.Duration(registry.DefaultRolloutDuration)},
+		Service: "payments",
+		Version: strings.Repeat("f", 40), State: registry.RolloutRunning, Share: 5,
+		ID:       7,
+		Progress: &api.RolloutProgress{Step: 1, Duration: registry.Duration(registry.DefaultRolloutDuration)},
 	}
 }
 

@@ -69,13 +69,12 @@ If no shares are given, the command shows the current split along with call stat
 func parseShares(args []string) (registry.Split, error) {
 	shares := registry.Split{}
 	for _, arg := range args {
-		equals := strings.LastIndexByte(arg, '=')
-		share, ok := parsePercent(arg[equals+1:])
-		if equals < 0 || !ok {
+		version, percent, found := strings.CutLast(arg, "=")
+		share, ok := parsePercent(percent)
+		if !found || !ok {
 			return nil, cli.Usagef("invalid argument %q: "+
 				"must be VERSION=PERCENT, such as 2.4=10, with a percentage from 0 to 100 in steps of 0.01", arg)
 		}
-		version := arg[:equals]
 		if _, twice := shares[version]; twice {
 			return nil, cli.Usagef("version %q is specified more than once", version)
 		}

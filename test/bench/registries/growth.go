@@ -298,7 +298,7 @@ func checkpointLag(dataDir string) (lag int, err error) {
 // growthTable returns a column for each size, and the first error of each.
 func growthTable(sizes []growth) string {
 	lines := [][]string{{"instances"}}
-	var notes string
+	var notes strings.Builder
 	var largest growth // not of the baseline
 	for _, g := range sizes {
 		if g.suffix == "" {
@@ -306,7 +306,7 @@ func growthTable(sizes []growth) string {
 		}
 		lines[0] = append(lines[0], humanize.Comma(int64(g.instances))+g.suffix)
 		if g.first != nil {
-			notes += fmt.Sprintf("\nAn error with %d instances: %q\n", g.instances, g.first)
+			fmt.Fprintf(&notes, "\nAn error with %d instances: %q\n", g.instances, g.first)
 		}
 	}
 	lines[0] = append(lines[0], "largest ÷ smallest")
@@ -348,5 +348,5 @@ func growthTable(sizes []growth) string {
 	counted("of these, in the CPU of a write", func(g growth) int { return g.earlyCheckpoints })
 	counted("elections", func(g growth) int { return g.elections })
 	counted("errors", func(g growth) int { return g.count })
-	return table(lines) + notes
+	return table(lines) + notes.String()
 }

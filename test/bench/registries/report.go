@@ -175,14 +175,15 @@ func conditions(systems []*system, began time.Time) string {
 	}
 	var machine unix.Sysinfo_t
 	_ = unix.Sysinfo(&machine)
-	text := fmt.Sprintf("- Date: %s. The run took %s.\n- Machine: %d cores (%s, %s), %s of memory, Linux %s.\n",
+	var text strings.Builder
+	fmt.Fprintf(&text, "- Date: %s. The run took %s.\n- Machine: %d cores (%s, %s), %s of memory, Linux %s.\n",
 		began.UTC().Format(time.DateOnly), time.Since(began).Round(time.Second),
 		runtime.NumCPU(), find("/proc/cpuinfo", `model name\s*: (.*)`), runtime.GOARCH,
 		humanize.IBytes(uint64(machine.Totalram)*uint64(machine.Unit)), find("/proc/sys/kernel/osrelease", `([\d.]+)`))
 	for _, s := range systems {
-		text += fmt.Sprintf("- %s: %s.\n", s.name, version(s))
+		fmt.Fprintf(&text, "- %s: %s.\n", s.name, version(s))
 	}
-	return text
+	return text.String()
 }
 
 func version(s *system) string {
@@ -195,11 +196,12 @@ func version(s *system) string {
 	if err != nil {
 		return "unknown version"
 	}
-	text := info.Main.Version
+	var text strings.Builder
+	text.WriteString(info.Main.Version)
 	for _, module := range info.Deps {
 		if strings.HasPrefix(module.Path, "github.com/hashicorp/raft") {
-			text += ", " + strings.TrimPrefix(module.Path, "github.com/") + " " + module.Version
+			text.WriteString(", " + strings.TrimPrefix(module.Path, "github.com/") + " " + module.Version)
 		}
 	}
-	return text + ", " + info.GoVersion
+	return text.String() + ", " + info.GoVersion
 }
