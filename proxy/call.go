@@ -87,17 +87,19 @@ func (rp *reverseProxy) serve(w http.ResponseWriter, r *http.Request) {
 	if response != nil {
 		defer response.Body.Close()
 	}
-	early := c.isUploading()
-	if early { // Otherwise net/http would discard the rest of the upload before it sends the response.
-		w.Header().Set("Connection", "close")
+	if c.isUploading() {
+		c.respondEarly(response, err)
+	} else {
+		c.respond(response, err)
 	}
+}
+
+// respond sends the caller the result of [call.roundTrip].
+func (c *call) respond(response *http.Response, err error) {
 	if err != nil {
-		writeError(w, r, err)
+		writeError(c.w, c.in, err)
 	} else if err := c.writeResponse(response); err != nil {
 		c.breakOff(err)
-	}
-	if early {
-		c.finishUpload(response)
 	}
 }
 

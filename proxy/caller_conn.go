@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"io"
 	"net"
 	"net/http"
 	"slices"
+	"sync"
 
 	"github.com/musterhq/muster/internal/concurrent"
 )
@@ -59,6 +61,9 @@ type callerConn struct {
 	unread []byte   // what net/http had read ahead when the connection was taken from it
 
 	cancellation *cancellation // of the calls over HTTP/1; nil before the first
+
+	serverWriting sync.Mutex // held during Write; guards muted
+	muted         bool       // see [callerConn.muteServer]
 }
 
 // fixedHost returns the host to which all requests of the connection go, or "" if each names its own.
@@ -76,6 +81,25 @@ func (c *callerConn) Read(p []byte) (int, error) {
 	return n, nil
 }
 
+func (c *callerConn) Write(p []byte) (int, error) {
+	c.serverWriting.Lock()
+	defer c.serverWriting.Unlock()
+	if c.muted {
+		return len(p), nil
+	}
+	return c.socket.Write(p)
+}
+
+// muteServer discards all that net/http writes from now on, such as the status 100 that a read of
+// the request body can trigger. It returns a writer that still reaches the caller. Unlike [hijack],
+// it leaves the request body readable.
+func (c *callerConn) muteServer() io.Writer {
+	c.serverWriting.Lock()
+	defer c.serverWriting.Unlock()
+	c.muted = true
+	return c.socket
+}
+
 func (c *callerConn) Close() error {
 	err := c.socket.Close()
 	c.all.mu.Lock()
@@ -90,13 +114,17 @@ func (c *callerConn) reset() {
 	_ = c.Close()
 }
 
-// writeFields writes a line, and then headers or trailers in the form of HTTP/1.
-// If that fails, so does the next read.
+// writeFields writes a line and headers. If that fails, so does the next read.
 func (c *callerConn) writeFields(line string, fields http.Header) {
+	_, _ = c.Write(formatFields(line, fields))
+}
+
+// formatFields returns a line, and then headers or trailers in the form of HTTP/1.
+func formatFields(line string, fields http.Header) []byte {
 	text := bytes.NewBufferString(line + "\r\n")
 	_ = fields.Write(text)
 	text.WriteString("\r\n")
-	_, _ = text.WriteTo(c)
+	return text.Bytes()
 }
 
 // hijack takes the connection of a request from net/http.

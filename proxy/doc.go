@@ -19,7 +19,8 @@
 //   - call.go forwards requests, and response.go forwards responses. grpc.go contains the
 //     gRPC-specific handling.
 //   - instance_conn.go speaks HTTP/1 to an upstream instance over a connection selected by the
-//     mesh. upload.go adds support for streamed request bodies and early responses.
+//     mesh. upload.go adds support for streamed request bodies.
+//   - early_response.go responds to a caller that is still uploading.
 //   - cancellation.go cancels a call when its caller disconnects.
 //   - mtls_forwarder.go handles inbound traffic: a [Forwarder] terminates mTLS for an application.
 package proxy

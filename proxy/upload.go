@@ -116,30 +116,3 @@ func (c *call) isUploading() bool {
 		return !c.streamed.ended.Load()
 	}
 }
-
-// finishUpload follows an early response. It discards what the instance does not read of the
-// request body. A close before that would cause a reset, and many clients read a response only
-// after their upload (RFC 9112, section 9.6). response is nil after an error of the proxy.
-func (c *call) finishUpload(response *http.Response) {
-	c.completeResponse(response)
-	if response != nil {
-		<-c.upload.running.Done()
-	}
-	giveUp := time.AfterFunc(stallTimeout, c.caller.reset)
-	defer giveUp.Stop()
-	_, _ = io.Copy(io.Discard, c.in.Body)
-	c.caller.endRead() // so that the last write of net/http fails without waiting
-}
-
-// completeResponse sends the end of the last response of an HTTP/1 connection. net/http would do
-// that only when the handler returns, but the caller may wait for it before it ends its upload.
-// net/http's own last chunk then fails on the closed side.
-func (c *call) completeResponse(r *http.Response) {
-	_ = c.flush()
-	hasUnknownLength := r != nil && r.ContentLength < 0
-	canBeChunked := c.in.ProtoAtLeast(1, 1) && c.in.Method != http.MethodHead
-	if hasUnknownLength && canBeChunked {
-		c.caller.writeFields("0", r.Trailer) // the last chunk
-	}
-	_ = c.caller.CloseWrite()
-}
