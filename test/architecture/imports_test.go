@@ -45,6 +45,19 @@ var layers = [][]string{
 	{"internal"},
 }
 
+// privateParts have the unsupported packages of client, lb and registry. They are below the module's internal
+// directory, and not their owner's, because other top-level directories use them too. All rules treat them as a part of
+// their owner.
+var privateParts = []string{"internal/client", "internal/lb", "internal/registry"}
+
+// ownerPath returns the path by which the rules judge a package.
+func ownerPath(pkg string) string {
+	if withinAny(pkg, privateParts...) {
+		return strings.TrimPrefix(pkg, "internal/")
+	}
+	return pkg
+}
+
 // testHelpers may import everything, like the tests themselves.
 const testHelpers = "internal/testutil"
 
@@ -123,7 +136,7 @@ func layerOf(pkg string) layer {
 	found := layer{row: -1}
 	for row, dirs := range layers {
 		for _, dir := range dirs {
-			if within(pkg, dir) && len(dir) > len(found.dir) {
+			if within(ownerPath(pkg), dir) && len(dir) > len(found.dir) {
 				found = layer{dir: dir, row: row}
 			}
 		}
@@ -132,11 +145,15 @@ func layerOf(pkg string) layer {
 }
 
 func topLevel(pkg string) string {
-	dir, _, _ := strings.Cut(pkg, "/")
+	dir, _, _ := strings.Cut(ownerPath(pkg), "/")
 	return dir
 }
 
 func within(pkg, dir string) bool { return pkg == dir || strings.HasPrefix(pkg, dir+"/") }
+
+func withinAny(pkg string, dirs ...string) bool {
+	return slices.ContainsFunc(dirs, func(dir string) bool { return within(pkg, dir) })
+}
 
 func TestCheckImport(t *testing.T) {
 	for _, test := range []struct {
@@ -150,6 +167,8 @@ func TestCheckImport(t *testing.T) {
 		{"health/lease", "cluster/rpc", true},
 		{"cmd/muster", "server", true},
 		{"cmd/muster", "client", true},
+		{"internal/client/outcome", "lb", true},
+		{"fsm", "internal/registry/operation", true},
 
 		{"store", "cluster", false},
 		{"fsm", "cluster", false},
@@ -158,6 +177,8 @@ func TestCheckImport(t *testing.T) {
 		{"client/mesh", "server", false},
 		{"registrar", "store/codec", false},
 		{"node", "lb/traffic", false},
+		{"lb", "internal/client/outcome", false},
+		{"internal/backoff", "internal/registry/operation", false},
 		{"mtls", "store", false},
 		{"internal/backoff", "registry", false},
 		{"node", "internal/testutil/sample", false},
@@ -178,18 +199,19 @@ func TestServerLinksNoClient(t *testing.T) {
 	wantNoDependency(t, []string{"./server/..."}, module+"/client")
 }
 
-// The name of internal says nothing, so no concept of Muster may hide there.
+// The name of internal says nothing, so no concept of Muster may hide there, except under the name of its owner.
 func TestInternalStaysSmall(t *testing.T) {
 	const maxLines = 1500
 	repository := os.DirFS(root)
 	lines := 0
 	for _, file := range goFiles(t, repository, "internal") {
-		if !within(file, testHelpers) && !strings.HasSuffix(file, "_test.go") {
+		isHelper := !within(file, testHelpers) && !withinAny(file, privateParts...)
+		if isHelper && !strings.HasSuffix(file, "_test.go") {
 			lines += strings.Count(readText(t, repository, file), "\n")
 		}
 	}
 	if lines == 0 || lines >= maxLines {
-		t.Errorf("internal has %d lines without the helpers of tests, want 1 to %d", lines, maxLines-1)
+		t.Errorf("the helpers in internal have %d lines, want 1 to %d", lines, maxLines-1)
 	}
 }
 
@@ -241,7 +263,7 @@ func wantNoDependency(t *testing.T, packages []string, forbidden ...string) {
 		t.Fatalf("go list returned %q, want package registry among them", dependencies)
 	}
 	for _, dependency := range dependencies {
-		if slices.ContainsFunc(forbidden, func(dir string) bool { return within(dependency, dir) }) {
+		if withinAny(dependency, forbidden...) {
 			t.Errorf("%q must not depend on %s", packages, dependency)
 		}
 	}
