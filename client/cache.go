@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"time"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/mtls"
 )
 

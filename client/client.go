@@ -10,9 +10,9 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/lb/traffic"

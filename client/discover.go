@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/callreport"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )

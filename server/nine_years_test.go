@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/simnet"

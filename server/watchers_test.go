@@ -13,9 +13,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/watch"

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/api/apiclient"
 	musterhttp "github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/node/memlog"

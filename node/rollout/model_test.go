@@ -18,8 +18,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registrar/files"

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )

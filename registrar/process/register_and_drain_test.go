@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/clienttest"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registrar/process/systemd"

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/ipaddr"
 	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/registry"

@@ -196,7 +196,8 @@ func TestClientsLinkNoLibraryOfTheServer(t *testing.T) {
 }
 
 func TestServerLinksNoClient(t *testing.T) {
-	wantNoDependency(t, []string{"./server/..."}, module+"/client")
+	wantNoDependency(t, []string{"./server/..."}, module+"/client", module+"/internal/client",
+		module+"/api/apiclient")
 }
 
 // The name of internal says nothing, so no concept of Muster may hide there, except under the name of its owner.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/consistency"
 	"github.com/musterhq/muster/test/testcluster"

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 	"github.com/musterhq/muster/test/workload"

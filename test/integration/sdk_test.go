@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/testcluster"
 )

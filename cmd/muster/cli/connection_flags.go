@@ -11,9 +11,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/apiclient"
 )
 
 // These are the settings that an error tells the user to set if a token or a CA is missing.

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/registrar/process"
 	"github.com/musterhq/muster/registry"
 )

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/callreport"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/internal/escape"
 )
 

@@ -17,8 +17,8 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/span"

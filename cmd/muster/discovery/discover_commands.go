@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"

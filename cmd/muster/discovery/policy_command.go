@@ -15,8 +15,8 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/strictjson"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/access"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/registry"

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/api/apiclient"
 )
 
 // minVoters is the smallest number of voters with which a cluster survives the loss of one.

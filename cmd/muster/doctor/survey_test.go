@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/client/apiclient"
+	"github.com/musterhq/muster/api/apiclient"
 )
 
 func TestLeaderDoesNotRespondForFailedNode(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 )
 

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"io"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/registry"
 )

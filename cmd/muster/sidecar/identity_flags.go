@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/client/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/mtls"

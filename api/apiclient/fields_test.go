@@ -26,9 +26,9 @@ func TestEveryFieldOfClientsIsSent(t *testing.T) {
 		case f.Within("Instance.Lease.ExpiredAt"):
 			// The lease is sent as it is. The node ignores this field.
 		case f.SetByNativeAPI() && !f.SameIn(&sent, f.Changed):
-			t.Errorf("%s is not sent: add it to registration and registrationOf in client/apiclient", f.Path)
+			t.Errorf("%s is not sent: add it to registration and registrationOf in api/apiclient", f.Path)
 		case f.SetByRegistry() && !f.In(&sent).IsZero():
-			t.Errorf("%s is sent, but the registry sets it: clear it in registrationOf in client/apiclient", f.Path)
+			t.Errorf("%s is sent, but the registry sets it: clear it in registrationOf in api/apiclient", f.Path)
 		}
 	}
 }
