@@ -18,8 +18,8 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/client/mesh/hostname"
 	"github.com/musterhq/muster/internal/allowedhost"
+	"github.com/musterhq/muster/internal/client/mesh/hostname"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ratelog"
 	"github.com/musterhq/muster/lb"

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/client/mesh/hostname"
+	"github.com/musterhq/muster/internal/client/mesh/hostname"
 )
 
 // proxyName is the name of the proxy in the headers Via and Proxy-Status.

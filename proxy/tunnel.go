@@ -9,7 +9,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/musterhq/muster/client/mesh/hostname"
+	"github.com/musterhq/muster/internal/client/mesh/hostname"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 

@@ -13,7 +13,7 @@ import (
 	"go.opentelemetry.io/otel/propagation"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/musterhq/muster/client/mesh/hostname"
+	"github.com/musterhq/muster/internal/client/mesh/hostname"
 	"github.com/musterhq/muster/lb"
 )
 

@@ -8,9 +8,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/musterhq/muster/client/mesh/hostname"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/cmd/muster/ports"
+	"github.com/musterhq/muster/internal/client/mesh/hostname"
 	"github.com/musterhq/muster/registry"
 )
 
