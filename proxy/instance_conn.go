@@ -15,7 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/client/mesh/pool"
+	"github.com/musterhq/muster/internal/client/mesh/pool"
 )
 
 // maxResponseHeader limits the headers of a response, in bytes. It is the default of net/http.

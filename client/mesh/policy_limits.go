@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/client/mesh/pool"
+	"github.com/musterhq/muster/internal/client/mesh/pool"
 	"github.com/musterhq/muster/registry"
 )
 

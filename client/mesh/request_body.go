@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/client/mesh/pool"
+	"github.com/musterhq/muster/internal/client/mesh/pool"
 )
 
 // errBodyReturned is what a try reads if the call has taken the body back.

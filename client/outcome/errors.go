@@ -9,7 +9,7 @@ import (
 	"syscall"
 
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/client/mesh/pool"
+	"github.com/musterhq/muster/internal/client/mesh/pool"
 	"github.com/musterhq/muster/mtls"
 )
 

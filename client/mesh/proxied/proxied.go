@@ -6,7 +6,7 @@ import (
 	"context"
 	"net"
 
-	"github.com/musterhq/muster/client/mesh/pool"
+	"github.com/musterhq/muster/internal/client/mesh/pool"
 	"github.com/musterhq/muster/registry"
 )
 
