@@ -13,7 +13,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/musterhq/muster/client/mesh/proxied"
+	"github.com/musterhq/muster/internal/client/mesh/proxied"
 )
 
 // call is one request of a caller, with its response.

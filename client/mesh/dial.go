@@ -7,8 +7,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/musterhq/muster/client/mesh/proxied"
 	"github.com/musterhq/muster/internal/client/mesh/pool"
+	"github.com/musterhq/muster/internal/client/mesh/proxied"
 )
 
 // newPool returns a pool for the connections to an instance, with the limits of the base transport.

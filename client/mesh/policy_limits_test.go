@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/client/mesh/proxied"
+	"github.com/musterhq/muster/internal/client/mesh/proxied"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
 	"github.com/musterhq/muster/registry"
 )

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api/callreport"
-	"github.com/musterhq/muster/client/mesh/proxied"
+	"github.com/musterhq/muster/internal/client/mesh/proxied"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
