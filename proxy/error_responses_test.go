@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/registry"
 )
 

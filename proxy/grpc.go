@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/internal/client/outcome"
 )
 
 // The flow control windows of an HTTP/2 stream, in bytes. They bound the memory for a stream that

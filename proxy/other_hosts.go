@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"sync"
 
-	"github.com/musterhq/muster/client/outcome"
 	"github.com/musterhq/muster/internal/client/mesh/pool"
+	"github.com/musterhq/muster/internal/client/outcome"
 )
 
 // These limit the idle connections to other hosts, of which a caller can name any number.

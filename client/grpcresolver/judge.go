@@ -8,7 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/lb"
 )
 

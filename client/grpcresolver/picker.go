@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/client/outcome"
 	"github.com/musterhq/muster/internal/client/mesh/hostname"
 	"github.com/musterhq/muster/internal/client/mesh/pool"
 	"github.com/musterhq/muster/internal/client/mesh/proxied"
+	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/internal/client/outcome"
 )
 
 // Hedging configures hedged requests. If an instance is slow to respond, the request is also sent

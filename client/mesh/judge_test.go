@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/lb"
 )
 

@@ -5,7 +5,7 @@ import (
 	"net"
 	"net/http"
 
-	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
 )

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/client/outcome"
+	"github.com/musterhq/muster/internal/client/outcome"
 )
 
 // responseBody ends its try when it has been read or closed.

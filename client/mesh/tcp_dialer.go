@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
-	"github.com/musterhq/muster/client/outcome"
 	"github.com/musterhq/muster/internal/client/mesh/hostname"
+	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"

@@ -12,8 +12,8 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/musterhq/muster/client/outcome"
 	"github.com/musterhq/muster/internal/client/mesh/pool"
+	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/lb"
 )
 
