@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/lb/expired"
+	"github.com/musterhq/muster/internal/lb/expired"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -25,8 +25,8 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/lb/expired"
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/expired"
 	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
