@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 )
 

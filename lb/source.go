@@ -7,7 +7,7 @@ import (
 	"log/slog"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/lb/traffic"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/lb/traffic"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

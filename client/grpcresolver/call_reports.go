@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/musterhq/muster/lb/traffic"
+	"github.com/musterhq/muster/internal/lb/traffic"
 )
 
 // callReport collects the tries of a unary call, so that the call counts once in the reports to the

@@ -26,8 +26,8 @@ import (
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/lb/expired"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

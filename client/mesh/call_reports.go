@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/client/outcome"
-	"github.com/musterhq/muster/lb/traffic"
+	"github.com/musterhq/muster/internal/lb/traffic"
 )
 
 // This file counts calls and tries for the reports to the registry.

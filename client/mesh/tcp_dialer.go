@@ -14,8 +14,8 @@ import (
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/client/mesh/hostname"
 	"github.com/musterhq/muster/internal/client/outcome"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )

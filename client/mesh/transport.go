@@ -9,8 +9,8 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

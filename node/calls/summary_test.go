@@ -16,7 +16,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/internal/client/outcome"
-	"github.com/musterhq/muster/lb/traffic"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/lb/traffic"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/history"
 )

@@ -176,7 +176,7 @@ func TestCheckImport(t *testing.T) {
 		{"registry", "api", false},
 		{"client/mesh", "server", false},
 		{"registrar", "store/codec", false},
-		{"node", "lb/traffic", false},
+		{"node", "internal/lb/traffic", false},
 		{"lb", "internal/client/outcome", false},
 		{"internal/backoff", "internal/registry/operation", false},
 		{"mtls", "store", false},

@@ -9,8 +9,8 @@ import (
 	"io"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/traffic"
 )
 
 // Cause is why a try has ended as it has. Its text is suitable as the label of a metric.

@@ -5,8 +5,8 @@ import (
 	"context"
 	"iter"
 
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
 
