@@ -17,10 +17,10 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"

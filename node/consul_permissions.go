@@ -7,8 +7,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // Services of different tenants can share a host of Consul's API. These rules keep a tenant from

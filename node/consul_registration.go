@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 	"github.com/musterhq/muster/registry/operation"
 )
 

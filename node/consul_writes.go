@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 	"github.com/musterhq/muster/registry/operation"
 )
 

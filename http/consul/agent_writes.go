@@ -10,9 +10,9 @@ import (
 	"unicode"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // serviceRequest is what the agent's and the catalog's registration of an instance have in common.

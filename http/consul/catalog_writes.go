@@ -7,9 +7,9 @@ import (
 	"regexp"
 	"strings"
 
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // maxChecksPerRequest limits the checks in one catalog/register, which has checks of both a host

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"strings"
 
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // These are Consul's names for the statuses of a check.

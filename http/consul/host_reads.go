@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/node"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // wireNode is a host as Consul shows it.

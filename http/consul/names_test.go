@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/node"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 func TestServiceNameMatchesInAnyCase(t *testing.T) {

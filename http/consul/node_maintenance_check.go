@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // Consul keeps the maintenance of a host as the critical check _node_maintenance. Muster has a

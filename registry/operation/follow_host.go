@@ -1,8 +1,8 @@
 package operation
 
 import (
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // The log does not carry the operations in this file.

@@ -3,8 +3,8 @@ package operation
 import (
 	"slices"
 
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 )
 
 // Register creates an instance or replaces the one with the same service and ID.

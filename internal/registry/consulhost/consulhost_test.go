@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/consulhost"
 	"github.com/musterhq/muster/registry/operation"
 )
 
