@@ -22,11 +22,11 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
 	musterhttp "github.com/musterhq/muster/http"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

@@ -24,10 +24,10 @@ import (
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // These tests call services with a client as the source. Those with the dialer need real sockets, and so real time.

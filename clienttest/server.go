@@ -20,10 +20,10 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/http"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // maxWait limits how long a change waits until the clients have it. Without a limit, a test could

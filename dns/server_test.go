@@ -14,10 +14,10 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // fixture is a server on real ports, with a node in memory.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/history"
 	"github.com/musterhq/muster/store/memlimit"

@@ -15,8 +15,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"

@@ -11,8 +11,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func keyed(key string, ops ...operation.Operation) Write { return Write{Key: key, Operations: ops} }

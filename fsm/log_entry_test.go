@@ -8,7 +8,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/internal/registry/operation"
 )
 
 func TestEntryRoundTrip(t *testing.T) {

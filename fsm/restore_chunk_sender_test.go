@@ -24,8 +24,8 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/checkpoint"

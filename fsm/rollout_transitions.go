@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"

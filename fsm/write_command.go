@@ -6,8 +6,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/codec"
 )

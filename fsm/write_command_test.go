@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func TestWriteIsAtomic(t *testing.T) {

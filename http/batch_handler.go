@@ -4,7 +4,7 @@ import (
 	nethttp "net/http"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/store/codec"
 )
 

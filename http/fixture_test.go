@@ -20,10 +20,10 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // fixture is a server with a node in memory. Its requests call the handler directly.

@@ -21,11 +21,11 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/memlimit"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 const (

@@ -19,8 +19,8 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func TestSaveSnapshot(t *testing.T) {

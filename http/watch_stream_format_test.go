@@ -23,9 +23,9 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // watchClient reads a watch and applies its events as a client does.

@@ -17,10 +17,10 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/node/watch"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func newSecureCluster(t *testing.T, ofFollower ...func(*node.Config)) cluster {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/registry/consulhost"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // Register registers an instance with [registry.Instance.Consul], and sets its ID. It replaces the

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // ReportCheck reports the status of the TTL check that the caller means with one of Consul's IDs;

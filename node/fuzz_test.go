@@ -18,10 +18,10 @@ import (
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/lease"
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // FuzzPeerCall sends a message to the leader as the request of a call between nodes, and as the response to its own

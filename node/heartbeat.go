@@ -12,8 +12,8 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // Heartbeat renews leases through the leader, and stores the call reports of the request. After an

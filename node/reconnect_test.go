@@ -7,11 +7,11 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func TestNewLeaderWaitsWhileClientsReconnect(t *testing.T) {

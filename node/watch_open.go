@@ -8,11 +8,11 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/node/drain"
 	"github.com/musterhq/muster/node/quota"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/history"
 )
 

@@ -13,10 +13,10 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // corruptState lets the node apply an entry that is not in the log, so that its state differs from now on.

@@ -16,8 +16,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // Decode decodes one JSON object into v. It refuses unknown and duplicate fields, and a zero that

@@ -17,9 +17,9 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil/clustertest"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func TestErrorsAreEquivalentOnTheCallingNode(t *testing.T) {

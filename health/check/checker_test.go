@@ -12,9 +12,9 @@ import (
 
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
 )

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 const busyAddress, otherAddress = "10.0.0.1", "10.0.0.2"

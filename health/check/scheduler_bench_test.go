@@ -22,9 +22,9 @@ import (
 
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/rendezvous"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // strictCheck fails at its first timeout, as the checks of Consul's API do.

@@ -3,7 +3,7 @@ package lease
 import (
 	"time"
 
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/internal/registry/operation"
 )
 
 const (

@@ -13,8 +13,8 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/backoff"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/codec"
 )
 

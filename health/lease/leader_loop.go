@@ -10,7 +10,7 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

@@ -14,9 +14,9 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

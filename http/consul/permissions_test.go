@@ -6,8 +6,8 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func writes(services ...string) auth.Permissions { return auth.Permissions{Write: services} }

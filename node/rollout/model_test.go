@@ -21,10 +21,10 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registrar/files"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 const modelDuration = 20 * time.Second

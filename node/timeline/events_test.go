@@ -12,8 +12,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"

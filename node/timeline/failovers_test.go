@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func copyID(site, id string) string { return "cluster:" + site + ":" + id + "-0123abcd" }

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/store/history"
 )
 

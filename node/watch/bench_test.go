@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

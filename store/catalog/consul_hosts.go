@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/internal/registry/consulhost"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // The instances of Consul's API depend on the record of their host; see package consulhost. If

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/sortedmap"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // lookups finds instances by the names that Consul's API uses. It is derived from the instances, so

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/registry/consulhost"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/memlimit"
 )

@@ -26,9 +26,9 @@ import (
 	berrors "go.etcd.io/bbolt/errors"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/boltfile"
 	"github.com/musterhq/muster/store/catalog"

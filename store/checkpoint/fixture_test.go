@@ -11,8 +11,8 @@ import (
 	"go.etcd.io/bbolt"
 	"pgregory.net/rapid"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/codec"

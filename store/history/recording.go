@@ -3,7 +3,7 @@ package history
 import (
 	"slices"
 
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 

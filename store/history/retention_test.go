@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/memlimit"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 	"github.com/musterhq/muster/test/consistency"
 	"github.com/musterhq/muster/test/workload"
 )

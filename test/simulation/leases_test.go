@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // leaseService is the service of all instances with a lease.

@@ -13,7 +13,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/checkpoint"

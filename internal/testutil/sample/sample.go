@@ -7,8 +7,8 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 // Instance returns a valid, normalized instance after the edits.

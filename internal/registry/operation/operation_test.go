@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil/sample"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/operation"
 )
 
 func TestValidName(t *testing.T) {

@@ -3,7 +3,7 @@ package operation_test
 import (
 	"testing"
 
-	"github.com/musterhq/muster/registry/operation"
+	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/store/catalog"
 )
 
