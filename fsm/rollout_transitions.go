@@ -7,8 +7,8 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/registry/operation"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/codec"

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/catalog"
 )
 

@@ -7,9 +7,9 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/internal/registry/operation"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/catalog"
 )
 

@@ -3,7 +3,7 @@ package timeline
 import (
 	"slices"
 
-	"github.com/musterhq/muster/registry/sitecopy"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/store/history"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/registry/operation"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
 )

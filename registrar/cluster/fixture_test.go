@@ -20,12 +20,12 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	musterhttp "github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 // moment is enough for a change without a retry.

@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 // calm is enough for a sync to leave connections that hang, and to compare its next list.

@@ -11,10 +11,10 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 func (s *site) report(id string, status registry.Status) {

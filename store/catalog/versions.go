@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 // Versions counts a service's registered instances by version. It leaves out copies from other

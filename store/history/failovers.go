@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/internal/registry/operation"
-	"github.com/musterhq/muster/registry/sitecopy"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/store/codec"
 )
 

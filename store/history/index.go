@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/musterhq/muster/registry/sitecopy"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 )
 
 // Index appends records to the newest [History], and maintains the lookup tables that queries and

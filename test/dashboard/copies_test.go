@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 func TestCopyShowsItsSource(t *testing.T) {

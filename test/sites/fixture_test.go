@@ -19,9 +19,9 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 	"github.com/musterhq/muster/test/fakeservice"
 	"github.com/musterhq/muster/test/subprocess"
 	"github.com/musterhq/muster/test/testcluster"

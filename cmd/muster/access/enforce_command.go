@@ -15,8 +15,8 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 // Enforce returns the command 'muster enforce'.

@@ -9,8 +9,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 const (

@@ -10,8 +10,8 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 // Maintenance returns the command 'muster maintenance'.

@@ -13,9 +13,9 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/cmd/muster/cli"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/cluster"
-	"github.com/musterhq/muster/registry/sitecopy"
 )
 
 func syncCluster(p *cli.Program) *cobra.Command {

@@ -41,7 +41,7 @@ export function sourceOf({metadata}) {
 
 const siteOf = instance => sourceOf(instance).match(/^cluster:(.*)/)?.[1];
 
-// The copy may be younger than the failover. See registry/sitecopy.
+// The copy may be younger than the failover. See internal/registry/sitecopy.
 const copiedSince = instance => Date.parse(instance.metadata['muster.since']) || instance.since;
 
 // Returns {sites, since} if copies from other sites are available, and otherwise null.
