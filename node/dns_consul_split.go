@@ -3,8 +3,8 @@ package node
 import (
 	"iter"
 
+	"github.com/musterhq/muster/internal/registry/versionrank"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/versionrank"
 	"github.com/musterhq/muster/store/catalog"
 )
 

@@ -9,9 +9,9 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
+	"github.com/musterhq/muster/internal/registry/versionrank"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/registry/versionrank"
 )
 
 // list returns the entries for the registrar, and the status of each chosen service. remote is nil if
