@@ -12,7 +12,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/musterhq/muster/cmd/muster/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/internal/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 )

@@ -20,8 +20,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
-	"github.com/musterhq/muster/cmd/muster/cli"
-	"github.com/musterhq/muster/cmd/muster/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/cmd/muster/internal/nodeadmin"
 	"github.com/musterhq/muster/http"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"

@@ -23,7 +23,7 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/client/mesh"
-	"github.com/musterhq/muster/cmd/muster/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/internal/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"

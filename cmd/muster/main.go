@@ -9,16 +9,16 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/musterhq/muster/cmd/muster/access"
-	"github.com/musterhq/muster/cmd/muster/cli"
-	"github.com/musterhq/muster/cmd/muster/clusteradmin"
-	"github.com/musterhq/muster/cmd/muster/diagnosis"
-	"github.com/musterhq/muster/cmd/muster/discovery"
-	"github.com/musterhq/muster/cmd/muster/nodeadmin"
-	"github.com/musterhq/muster/cmd/muster/quickstart"
-	"github.com/musterhq/muster/cmd/muster/registration"
-	"github.com/musterhq/muster/cmd/muster/release"
-	"github.com/musterhq/muster/cmd/muster/sidecar"
+	"github.com/musterhq/muster/cmd/muster/internal/access"
+	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/cmd/muster/internal/clusteradmin"
+	"github.com/musterhq/muster/cmd/muster/internal/diagnosis"
+	"github.com/musterhq/muster/cmd/muster/internal/discovery"
+	"github.com/musterhq/muster/cmd/muster/internal/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/internal/quickstart"
+	"github.com/musterhq/muster/cmd/muster/internal/registration"
+	"github.com/musterhq/muster/cmd/muster/internal/release"
+	"github.com/musterhq/muster/cmd/muster/internal/sidecar"
 	"github.com/musterhq/muster/registrar/process"
 )
 

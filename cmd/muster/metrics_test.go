@@ -14,7 +14,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/cmd/muster/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/internal/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/server"

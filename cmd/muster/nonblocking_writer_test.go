@@ -15,9 +15,9 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/audit"
-	"github.com/musterhq/muster/cmd/muster/cli"
-	"github.com/musterhq/muster/cmd/muster/nodeadmin"
-	"github.com/musterhq/muster/cmd/muster/nonblocking"
+	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/cmd/muster/internal/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/internal/nonblocking"
 	"github.com/musterhq/muster/server"
 )
 

@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 	"pgregory.net/rapid"
 
-	"github.com/musterhq/muster/cmd/muster/cli"
+	"github.com/musterhq/muster/cmd/muster/internal/cli"
 )
 
 // decode decodes JSON or YAML to the types of encoding/json. Large numbers keep all digits.

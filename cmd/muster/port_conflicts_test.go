@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/musterhq/muster/cmd/muster/ports"
+	"github.com/musterhq/muster/cmd/muster/internal/ports"
 )
 
 func TestCheckPorts(t *testing.T) {

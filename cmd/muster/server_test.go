@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/cmd/muster/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/internal/nodeadmin"
 	"github.com/musterhq/muster/server"
 )
 

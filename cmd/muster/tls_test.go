@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/cmd/muster/nodeadmin"
+	"github.com/musterhq/muster/cmd/muster/internal/nodeadmin"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/server"
 )

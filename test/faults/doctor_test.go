@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/cmd/muster/doctor"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/diskspace"
 	"github.com/musterhq/muster/test/patch"
@@ -25,13 +24,15 @@ func doctorFinds(t *testing.T, p *testcluster.Process, want ...string) error {
 	t.Helper()
 	command := exec.CommandContext(t.Context(), testcluster.Binary(t), "doctor", "--addr", p.HTTP, "-o", "json")
 	output, err := command.Output()
-	var report doctor.Report
+	var report struct {
+		Results []struct{ Check, Status, Node, Message, Hint string }
+	}
 	if json.Unmarshal(output, &report) != nil {
 		return fmt.Errorf("no report: %q, error %w", output, err)
 	}
 	var got []string
 	for _, r := range report.Results {
-		if r.Status == doctor.Failed {
+		if r.Status == "failed" {
 			got = append(got, strings.TrimSpace(r.Check+" "+r.Node))
 			t.Logf("%s: %s. %s", r.Check, r.Message, r.Hint)
 		}
@@ -134,7 +135,11 @@ func TestDoctorFindsTwoVersions(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3)
 	c.Nodes[2].Kill()
 	c.Nodes[2].SetOverlay(patch.WriteOverlay(t, "../..", []patch.SourceChange{
-		{File: "cmd/muster/nodeadmin/server_command.go", Old: "c.Version = version", New: `c.Version = "v1.1.0"`},
+		{
+			File: "cmd/muster/internal/nodeadmin/server_command.go",
+			Old:  "c.Version = version",
+			New:  `c.Version = "v1.1.0"`,
+		},
 	}))
 	c.Nodes[2].Start()
 	waitForDoctor(t, c.Nodes[0], "version")

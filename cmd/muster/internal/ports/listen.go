@@ -1,0 +1,33 @@
+package ports
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/concurrent"
+)
+
+// ServeHTTP serves requests until stop is called.
+func ServeHTTP(ctx context.Context, listener net.Listener, handler http.Handler) (stop func()) {
+	s := &http.Server{Handler: handler, ReadHeaderTimeout: 10 * time.Second}
+	wait := concurrent.Start(ctx, func(context.Context) { _ = s.Serve(listener) })
+	return func() {
+		_ = s.Close()
+		wait()
+	}
+}
+
+// ListenTCP listens on an address. Its errors name the flag that has set the address.
+func ListenTCP(ctx context.Context, address, flag string) (*net.TCPListener, error) {
+	if _, _, err := net.SplitHostPort(address); err != nil {
+		return nil, cli.Usagef("invalid %s %q: must be host:port, such as 127.0.0.1:7380", flag, address)
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", address)
+	if err != nil {
+		return nil, Address{Address: address, Flag: flag}.Explain(err)
+	}
+	return listener.(*net.TCPListener), nil
+}

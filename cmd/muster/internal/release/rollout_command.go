@@ -1,0 +1,247 @@
+package release
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/registry"
+)
+
+// Rollout returns the command 'muster rollout'.
+func Rollout(p *cli.Program) *cobra.Command {
+	return cli.CommandGroup("rollout", "Manage automatic canary rollouts and rollbacks",
+		rolloutEnable(p), rolloutDisable(p), rolloutStatus(p),
+		rolloutAction(p, api.RolloutAbort, "Reject a version, even if it was already promoted",
+			`Reject a version. A rejected version receives traffic only if no other version is healthy. The command
+fails unless another accepted version can take over the traffic. It does not stop any instances.`),
+		rolloutAction(p, api.RolloutPromote, "Accept a version immediately, even if it was rolled back",
+			`Accept the canary or a rejected version immediately, without comparing it to the baseline. Its
+instances then receive their full share of traffic.`),
+		rolloutAction(p, api.RolloutRetry, "Retry the rollout of a rejected version",
+			"Retry a rejected version. Its rollout starts again as soon as the version has a healthy instance."))
+}
+
+func rolloutEnable(p *cli.Program) *cobra.Command {
+	var duration time.Duration
+	cmd := &cobra.Command{
+		Use:   "enable SERVICE",
+		Short: "Start a rollout whenever a new version of a service becomes healthy",
+		Long: `Enable automatic rollouts, or change their duration. The versions that are running now become the
+baseline. An instance's version is taken from its 'version' metadata key.
+
+From then on, a rollout starts as soon as a new version has a healthy instance. The new version, called the canary,
+receives at most 5% of traffic for the first quarter of the rollout. After that, the limit is lifted. The canary is
+rolled back if it crashes, fails more often than the baseline, or is twice as slow as the baseline. Otherwise, it is
+accepted and becomes part of the baseline.
+
+Muster does not start or stop instances; your deployment tool does. 'muster run' and the SDK report a canary instance
+as ready only after its version is accepted. If the tool waits for readiness, a bad version halts the deployment.
+
+The command sets auto_rollout in the service's policy. It fails if the service has a manual split.`,
+		Example:           "  muster rollout enable payments",
+		Args:              cli.ExactArgs("SERVICE"),
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if duration <= 0 {
+				return cli.Usagef("--duration must be positive; to turn rollouts off, run 'muster rollout disable'")
+			}
+			return p.WithService(cmd.Context(), args[0], func(s cli.Service) error {
+				if current := s.Policy.RolloutDuration(); current > 0 && !cmd.Flags().Changed("duration") {
+					duration = current
+				}
+				hintBeforeEnabling(p, s)
+				err := setAutoRollout(cmd.Context(), p, s.Policy, duration, showEnabled)
+				return cli.HintIf(err, fault.ErrConflict, "run 'muster split "+s.Policy.Service+" --clear'")
+			})
+		},
+	}
+	cmd.Flags().DurationVar(&duration, "duration", registry.DefaultRolloutDuration, "duration of each rollout")
+	return cmd
+}
+
+func hintBeforeEnabling(p *cli.Program, s cli.Service) {
+	_, hasUnversioned := s.Healthy[""]
+	switch {
+	case len(s.Healthy) == 0:
+		p.Hintf("warning: %s has no instances, so its first version will be accepted without a canary rollout",
+			s.Policy.Service)
+	case hasUnversioned:
+		p.Hintf("warning: instances without a version do not trigger rollouts; " +
+			"register them with --meta version=VERSION")
+	case len(s.Healthy) > 1 && s.Policy.RolloutDuration() == 0 && len(s.Policy.Split) == 0:
+		p.Hintf("warning: %d versions are running, and all of them will become the baseline; "+
+			"to reject a version, run 'muster rollout abort %s VERSION'", len(s.Healthy), s.Policy.Service)
+	}
+}
+
+func rolloutDisable(p *cli.Program) *cobra.Command {
+	return &cobra.Command{
+		Use:   "disable SERVICE",
+		Short: "Disable automatic rollouts",
+		Long: `Disable automatic rollouts. This ends any rollout in progress and discards the record of which versions
+were accepted or rejected.
+
+Afterward, all healthy instances receive traffic, even those running a rejected version. Instances no longer wait for
+their version to be accepted before they report that they are ready.`,
+		Args:              cli.ExactArgs("SERVICE"),
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return p.WithService(cmd.Context(), args[0], func(s cli.Service) error {
+				return disableRollouts(cmd.Context(), p, s)
+			})
+		},
+	}
+}
+
+func disableRollouts(ctx context.Context, p *cli.Program, s cli.Service) error {
+	if err := checkServiceExists(s); err != nil {
+		return err
+	}
+	text := "automatic rollouts are disabled for " + s.Policy.Service + "\n"
+	if s.Policy.RolloutDuration() == 0 {
+		return p.Print(s.Policy, text)
+	}
+	for _, r := range s.Policy.Rollouts {
+		if !r.State.Accepted() && s.Healthy[r.Version] > 0 {
+			p.Hintf("warning: version %q has not passed a rollout, "+
+				"but its traffic will no longer be limited", r.Version)
+		}
+	}
+	return setAutoRollout(ctx, p, s.Policy, 0, func(*registry.Policy) string { return text })
+}
+
+func setAutoRollout(
+	ctx context.Context, p *cli.Program, policy registry.Policy, d time.Duration, show func(*registry.Policy) string,
+) error {
+	policy.AutoRollout = new(registry.Duration(d))
+	return cli.Send(ctx, p, apiclient.SetPolicy(policy, 0), func(r apiclient.Response[api.PolicyResponse]) string {
+		return show(&r.Body.Policy)
+	})
+}
+
+func rolloutAction(p *cli.Program, action api.RolloutAction, short, long string) *cobra.Command {
+	return &cobra.Command{
+		Use:               string(action) + " SERVICE VERSION",
+		Short:             short,
+		Long:              long,
+		Args:              cli.ExactArgs("SERVICE", "VERSION"),
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			service, version := args[0], args[1]
+			p.Connection.Timeout += cli.PolicyAckTimeout
+			call := apiclient.ChangeRollout(service, version, action, cli.PolicyAckTimeout)
+			return cli.Send(cmd.Context(), p, call, func(response apiclient.Response[api.RolloutResponse]) string {
+				drained := cli.ShowDrain(response.Body.DrainResult)
+				switch r := response.Body.Rollout; {
+				case r == nil:
+					const format = "%s %s is no longer rejected; its rollout will start once it has a healthy instance"
+					return paragraph(fmt.Sprintf(format, service, version)) + drained
+				case r.Progress != nil:
+					return paragraph(showStep(*r)) + showWarning(*r) + drained
+				default:
+					return Verdict(*r) + showWarning(*r) + drained
+				}
+			})
+		},
+	}
+}
+
+func rolloutStatus(p *cli.Program) *cobra.Command {
+	return &cobra.Command{
+		Use:   "status SERVICE [VERSION]",
+		Short: "Watch a rollout until the version is accepted or rejected",
+		Long: `Show the progress of a version's rollout until the version is accepted or rejected. If no version is
+given, follow the latest rollout. The command is read-only, so interrupting it does not affect the rollout.
+
+The command first waits for the version to have a healthy instance. If the version was accepted earlier, the command
+exits as soon as it finds such an instance. --timeout limits only this initial wait. Once the rollout is running, the
+command waits indefinitely. Both waits continue during a cluster outage.
+
+The exit status is 0 if the version is accepted, 1 if it is rejected, 3 if automatic rollouts are disabled, and 8 if the
+command times out or is interrupted.
+
+If you pass -o json without a version, the command does not wait. It prints the latest rollout and exits with
+status 0, regardless of the rollout's state.`,
+		Example: `  muster rollout status payments 2.4 --timeout 5m
+  muster rollout status payments -o json`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) < 2 {
+				return cli.ExactArgs("SERVICE")(cmd, args)
+			}
+			return cli.ExactArgs("SERVICE", "VERSION")(cmd, args)
+		},
+		ValidArgsFunction: p.CompleteService,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return withExitStatus(cmd.Context(), showStatus(cmd.Context(), p, args))
+		},
+	}
+}
+
+// withExitStatus reserves [cli.ExitFailed] for a rejected version, because a deploy script stops
+// the new instances when it sees that status. An interruption, or any other error that would have
+// that status, gets [cli.ExitTimeout] instead.
+func withExitStatus(ctx context.Context, err error) error {
+	_, isRejected := errors.AsType[rejectedError](err)
+	switch {
+	case err == nil, isRejected:
+		return err
+	case ctx.Err() != nil:
+		err = errors.New("interrupted before the version was accepted or rejected; the rollout is not affected")
+		return cli.WithStatus(cli.ExitTimeout, err)
+	case cli.ExitStatus(err) == cli.ExitFailed:
+		return cli.WithStatus(cli.ExitTimeout, err)
+	default:
+		return err
+	}
+}
+
+// rejectedError is the verdict on a version that was rolled back.
+type rejectedError string
+
+func (e rejectedError) Error() string { return string(e) }
+
+// showStatus implements 'muster rollout status'. args holds the service, and optionally a version.
+func showStatus(ctx context.Context, p *cli.Program, args []string) error {
+	if len(args) == 2 {
+		r, err := awaitRollout(ctx, p, args[0], args[1])
+		if err != nil {
+			return err
+		}
+		return awaitVerdict(ctx, p, r)
+	}
+	latest, err := cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(args[0], ""))
+	switch {
+	case err != nil:
+		return err
+	case p.Connection.Format.Value != cli.FormatTable:
+		return p.Print(latest, "")
+	}
+	return awaitVerdict(ctx, p, latest)
+}
+
+// awaitVerdict shows a rollout until it ends, and returns nil if its version is accepted.
+func awaitVerdict(ctx context.Context, p *cli.Program, r api.Rollout) error {
+	err := p.WithClient(func(client *apiclient.Client) (err error) {
+		r, err = Follow(ctx, client, r, newDisplay(p))
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if !r.State.Accepted() {
+		hint := fmt.Sprintf("to try this version again, run 'muster rollout retry %s %s'", r.Service, r.Version)
+		return errors.Join(p.Print(r, ""), rejectedError(Verdict(r)+paragraph(hint)))
+	}
+	// A version can pass with one broken instance, because callers avoid that instance. RecentCalls
+	// is called only for the hint that it prints about such instances.
+	p.RecentCalls(ctx, r.Service)
+	return p.Print(r, Verdict(r))
+}
