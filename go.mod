@@ -4,7 +4,6 @@ go 1.27.0
 
 require (
 	github.com/KimMachineGun/automemlimit v1.0.2
-	github.com/armon/go-metrics v0.4.1
 	github.com/cenkalti/backoff/v7 v7.1.5
 	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/dustin/go-humanize v1.1.0
@@ -17,7 +16,7 @@ require (
 	github.com/hashicorp/go-msgpack/v2 v2.1.5
 	github.com/hashicorp/memberlist v0.7.0
 	github.com/hashicorp/raft v1.8.0
-	github.com/hashicorp/raft-boltdb/v2 v2.3.0
+	github.com/hashicorp/raft-boltdb/v2 v2.4.2
 	github.com/miekg/dns v1.1.76
 	github.com/moby/moby/api v1.57.1
 	github.com/moby/moby/client v0.6.4

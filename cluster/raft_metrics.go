@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	armon "github.com/armon/go-metrics"
 	metrics "github.com/hashicorp/go-metrics"
 	"github.com/prometheus/client_golang/prometheus"
 )
@@ -58,13 +57,9 @@ func ExportRaftMetrics(to prometheus.Registerer) error {
 			"Gossip health of this node, from 0 (healthy) to 7 (slow or partitioned)."),
 	}
 
-	// Raft and memberlist report to hashicorp/go-metrics, and raft-boltdb v2.3.0 to its predecessor
-	// armon/go-metrics.
-	raftConfig := &metrics.Config{TimerGranularity: time.Second, FilterDefault: true}
-	_, raftErr := metrics.NewGlobal(raftConfig, &raftSink{selected: selected})
-	logConfig := &armon.Config{TimerGranularity: time.Second, FilterDefault: true}
-	_, logErr := armon.NewGlobal(logConfig, &logSink{selected: selected})
-	if err := errors.Join(append(errs, raftErr, logErr)...); err != nil {
+	config := &metrics.Config{TimerGranularity: time.Second, FilterDefault: true}
+	_, err := metrics.NewGlobal(config, &raftSink{selected: selected})
+	if err := errors.Join(append(errs, err)...); err != nil {
 		return fmt.Errorf("register Raft metrics: %w", err)
 	}
 	return nil
@@ -81,7 +76,7 @@ func (m libraryMetrics) record(key []string, value float32) {
 	}
 }
 
-// raftSink receives the values of Raft and memberlist.
+// raftSink receives the values of Raft, its log store and memberlist.
 // go-metrics calls only the methods with labels.
 type raftSink struct {
 	metrics.BlackholeSink
@@ -97,15 +92,5 @@ func (s *raftSink) IncrCounterWithLabels(key []string, value float32, _ []metric
 }
 
 func (s *raftSink) SetGaugeWithLabels(key []string, value float32, _ []metrics.Label) {
-	s.selected.record(key, value)
-}
-
-// logSink receives the values of raft-boltdb.
-type logSink struct {
-	armon.BlackholeSink
-	selected libraryMetrics
-}
-
-func (s *logSink) AddSampleWithLabels(key []string, value float32, _ []armon.Label) {
 	s.selected.record(key, value)
 }

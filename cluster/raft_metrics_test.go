@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	armon "github.com/armon/go-metrics"
 	metrics "github.com/hashicorp/go-metrics"
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -21,7 +20,6 @@ func exportMetrics(t *testing.T) func() map[string]float64 {
 		t.Fatal(err)
 	}
 	t.Cleanup(metrics.Shutdown)
-	t.Cleanup(armon.Shutdown)
 	return func() map[string]float64 {
 		families, err := exported.Gather()
 		if err != nil {
@@ -62,7 +60,7 @@ func TestLibraryMetricsHaveBaseUnits(t *testing.T) {
 	values := exportMetrics(t)
 	start := time.Now().Add(-time.Hour)
 	metrics.MeasureSince([]string{"raft", "commitTime"}, start)
-	armon.MeasureSince([]string{"raft", "boltdb", "storeLogs"}, start)
+	metrics.MeasureSince([]string{"raft", "boltdb", "storeLogs"}, start)
 	metrics.SetGauge([]string{"memberlist", "health", "score"}, 3)
 	for name, want := range map[string]float64{
 		"muster_raft_commit_duration_seconds": 3600, "muster_raft_log_write_duration_seconds": 3600,

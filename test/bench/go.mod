@@ -5,7 +5,7 @@ go 1.27.0
 require (
 	github.com/dustin/go-humanize v1.1.0
 	github.com/hashicorp/raft v1.8.0
-	github.com/hashicorp/raft-boltdb/v2 v2.3.0
+	github.com/hashicorp/raft-boltdb/v2 v2.4.2
 	github.com/miekg/dns v1.1.76
 	github.com/musterhq/muster v0.0.0
 	go.etcd.io/bbolt v1.5.1
@@ -16,7 +16,6 @@ require (
 )
 
 require (
-	github.com/armon/go-metrics v0.4.1 // indirect
 	github.com/boltdb/bolt v1.3.1 // indirect
 	github.com/cenkalti/backoff/v7 v7.1.5 // indirect
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
