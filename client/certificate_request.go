@@ -16,7 +16,12 @@ var ErrNoCertificate = mtls.ErrNoCertificate
 
 // Identity returns the client's mTLS identity, or nil if none is configured. It exists to implement
 // [lb.Source]; applications should use [Client.IdentityStatus] instead.
-func (c *Client) Identity() *mtls.Identity { return c.identity }
+func (c *Client) Identity() any {
+	if c.identity == nil {
+		return nil // A nil pointer would make an interface that is not nil.
+	}
+	return c.identity
+}
 
 // openIdentity returns nil if the configuration has no identity.
 func (c Config) openIdentity() (_ *mtls.Identity, err error) {

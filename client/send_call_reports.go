@@ -20,7 +20,12 @@ import (
 const firstCallReport = 3 * time.Second
 
 // CallCounter implements [lb.Source]. Applications should use [Client.RecordCall] instead.
-func (c *Client) CallCounter() *traffic.Counter { return c.counter }
+func (c *Client) CallCounter() any {
+	if c.counter == nil {
+		return nil // A nil pointer would make an interface that is not nil.
+	}
+	return c.counter
+}
 
 // RecordCall records an outgoing call, so that the registry can show which applications use the
 // service. The mesh and grpcresolver packages record their calls automatically; use RecordCall for

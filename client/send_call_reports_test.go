@@ -76,7 +76,7 @@ func TestRolloutIsReportedEveryFiveSecondsInALargeRegistry(t *testing.T) {
 			try := traffic.NoInstance()
 			try.Policy = &registry.Policy{Rollouts: registry.Rollouts{{State: state}}}
 			for range seconds {
-				c.CallCounter().AddTry("payments", try)
+				traffic.CounterOf(c).AddTry("payments", try)
 				c.RecordCall("payments", 0, true)
 				c.RecordCall("ledger", 0, false)
 				time.Sleep(time.Second + time.Microsecond)

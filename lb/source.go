@@ -7,8 +7,6 @@ import (
 	"log/slog"
 
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/internal/lb/traffic"
-	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -46,14 +44,13 @@ type Source interface {
 	// instance was available. The source may respond by checking whether its cache is stale.
 	Revalidate(service string)
 
-	// Identity returns the caller's mTLS identity, or nil if the caller uses plaintext. Treat the
-	// result as opaque; its methods are not a stable API.
-	Identity() *mtls.Identity
+	// Identity returns the caller's mTLS identity, or nil if the caller uses plaintext. The result
+	// is opaque: only Muster's own packages can create and use it.
+	Identity() any
 
 	// CallCounter returns the collector for the call statistics that are reported to the registry,
-	// or nil if reporting is disabled. Treat the result as opaque; its methods are not a stable
-	// API.
-	CallCounter() *traffic.Counter
+	// or nil if reporting is disabled. The result is opaque, like that of Identity.
+	CallCounter() any
 
 	// Logger returns the logger to which warnings about instances are written.
 	Logger() *slog.Logger
@@ -107,6 +104,6 @@ func (l local) Watch(ctx context.Context, service string) iter.Seq2[registry.Sna
 func (local) DelayAcknowledgement(string) func() { return func() {} }
 func (local) CacheError(string) error            { return nil }
 func (local) Revalidate(string)                  {}
-func (local) Identity() *mtls.Identity           { return nil }
-func (local) CallCounter() *traffic.Counter      { return nil }
+func (local) Identity() any                      { return nil }
+func (local) CallCounter() any                   { return nil }
 func (local) Logger() *slog.Logger               { return slog.New(slog.DiscardHandler) }

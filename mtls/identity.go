@@ -61,6 +61,15 @@ func FixedIdentity(certificate *auth.ServiceCertificate) *Identity {
 	return id
 }
 
+// IdentityOf returns the identity of an lb.Source, or nil if it has none. It panics if a wrapper of
+// the source returns a value of another type, which must not turn off mutual TLS.
+func IdentityOf(source interface{ Identity() any }) *Identity {
+	if id := source.Identity(); id != nil {
+		return id.(*Identity)
+	}
+	return nil
+}
+
 // Name returns the name of the service, or "" if id is nil.
 func (id *Identity) Name() string {
 	if id == nil {

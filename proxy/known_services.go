@@ -129,7 +129,7 @@ func (s *services) reportUnknown(service string) {
 		return
 	}
 	s.unknown[strings.Clone(service)] = time.Now()
-	s.client.CallCounter().AddTry(service, traffic.NoInstance())
+	traffic.CounterOf(s.client).AddTry(service, traffic.NoInstance())
 	s.client.RecordCall(service, traffic.NotMeasured, true)
 }
 

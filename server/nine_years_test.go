@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/simnet"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -192,7 +193,7 @@ func (d *deployment) check(shop *client.Client, calls *mesh.Transport) {
 
 	// A period is longer than this age, so the running client must have renewed its certificate.
 	const maxAge = 11 * time.Minute
-	left := time.Until(shop.Identity().State().Certificate.ExpiresAt())
+	left := time.Until(mtls.IdentityOf(shop).State().Certificate.ExpiresAt())
 	if left < auth.DefaultServiceValidity-maxAge {
 		d.must("renew the shop's certificate", fmt.Errorf("it has %s left, want a recent one", left))
 	}

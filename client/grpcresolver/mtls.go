@@ -40,7 +40,7 @@ type mutualTLS struct {
 
 // mutualTLS returns the attribute for now. The caller must hold r.mu.
 func (r *serviceResolver) mutualTLS() mutualTLS {
-	id := r.source.Identity()
+	id := mtls.IdentityOf(r.source)
 	return mutualTLS{id, r.service, id.Generation(), r.policy.AccessRules().Refuses(id.Name())}
 }
 
@@ -49,7 +49,7 @@ func hasIdentity(i registry.Instance) bool { return i.Identity }
 // awaitFirstCertificate waits for the result of the first request for a certificate, if instances
 // need one. gRPC connects as soon as it knows an address.
 func (r *serviceResolver) awaitFirstCertificate(ctx context.Context, instances []registry.Instance) {
-	id := r.source.Identity()
+	id := mtls.IdentityOf(r.source)
 	lacksCertificate := id != nil && id.State().Certificate == nil
 	if lacksCertificate && slices.ContainsFunc(instances, hasIdentity) {
 		_ = id.Await(ctx) // Calls get the error from [serviceResolver.connectable].
@@ -59,7 +59,7 @@ func (r *serviceResolver) awaitFirstCertificate(ctx context.Context, instances [
 // connectable leaves out the instances with an identity until the caller has had a certificate. A
 // certificate that expires later removes none, because their connections still work.
 func (r *serviceResolver) connectable(instances []registry.Instance) ([]registry.Instance, error) {
-	id := r.source.Identity()
+	id := mtls.IdentityOf(r.source)
 	if id == nil {
 		return instances, nil
 	}
@@ -76,7 +76,7 @@ func (r *serviceResolver) connectable(instances []registry.Instance) ([]registry
 
 // followIdentity updates the addresses after each renewal, until ctx ends.
 func (r *serviceResolver) followIdentity(ctx context.Context) {
-	id := r.source.Identity()
+	id := mtls.IdentityOf(r.source)
 	if id == nil {
 		return
 	}

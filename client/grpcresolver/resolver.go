@@ -124,7 +124,7 @@ func (b *builder) explainDeadline(
 // [grpc.WithDisableServiceConfig] is set. If you need that option, use [DialOptions] instead.
 func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	o := &options{strategy: lb.Strategies()[0]}
-	o.counter = source.CallCounter()
+	o.counter = traffic.CounterOf(source)
 	for _, opt := range opts {
 		opt(o)
 	}

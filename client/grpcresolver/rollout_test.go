@@ -11,6 +11,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
 	"github.com/musterhq/muster/lb"
@@ -33,7 +34,7 @@ func startRollout(t *testing.T, ids ...string) ([]*server, lb.Source, healthpb.H
 	source := sourcetest.WithCanary(sourcetest.Counting(reg), "b")
 	client := newClient(t, source)
 	waitForServers(t, client, servers...)
-	source.CallCounter().TakeReports("caller")
+	traffic.CounterOf(source).TakeReports("caller")
 	return servers, source, client
 }
 

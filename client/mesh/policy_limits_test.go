@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/client/mesh/proxied"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
 	"github.com/musterhq/muster/registry"
 )
@@ -158,7 +159,7 @@ func TestReportsTellPinnedCallsAndRetries(t *testing.T) {
 		s.setPolicy(registry.Policy{Split: registry.Split{"p2": 0}, PinHeader: "Pin"})
 		callAndRead(transport, newRequest(t, "GET", p.url(), nil))
 		callAndRead(transport, newRequest(t, "GET", p.url(), nil, "Pin", "p2"))
-		tries, retries := source.CallCounter().TakeReports("shop")[0].Tries, 0
+		tries, retries := traffic.CounterOf(source).TakeReports("shop")[0].Tries, 0
 		for _, r := range tries {
 			if r.Policy != s.registry.Index() || r.Pinned != (r.Version == "p2") {
 				t.Errorf("got %+v", r)

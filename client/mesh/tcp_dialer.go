@@ -44,7 +44,7 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mesh: %w", err)
 	}
-	return &Dialer{source: source, balancer: b, counter: source.CallCounter()}, nil
+	return &Dialer{source: source, balancer: b, counter: traffic.CounterOf(source)}, nil
 }
 
 // DialContext connects to address, which is a host with an optional port. If the host is a service
@@ -219,7 +219,7 @@ func (t *dialTry) judge(err error) outcome.Outcome {
 func (d *Dialer) connect(ctx context.Context, network, service string, call *lb.Call) (net.Conn, error) {
 	connect := func() (net.Conn, error) { return d.Base.DialContext(ctx, network, addressOf(call.Instance())) }
 	done := sync.OnceFunc(func() { call.Done(lb.Outcome{Result: lb.Neutral}) })
-	id := d.source.Identity()
+	id := mtls.IdentityOf(d.source)
 	if id == nil || !call.Instance().Identity {
 		raw, err := connect()
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -102,10 +103,10 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	t.instances = &instances{
 		base:     o.base.Clone(),
 		source:   source,
-		identity: source.Identity(),
+		identity: mtls.IdentityOf(source),
 		services: map[string]map[endpoint]*instance{},
 	}
-	t.counter = source.CallCounter()
+	t.counter = traffic.CounterOf(source)
 	var err error
 	if t.telemetry, err = newTelemetry(&o, t.instances.identity, t.calledServices); err != nil {
 		return nil, err

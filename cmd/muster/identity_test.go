@@ -228,7 +228,7 @@ func TestChecksPassTheRulesAndANewIssuerMovesConnections(t *testing.T) {
 
 	beforeHTTP, beforeGRPC := overHTTP(), overGRPC()
 	for _, name := range []string{"payments", "ledger", "shop"} {
-		clients[name].Identity().Update(testutil.ServiceCertificate(t, next, name), nil)
+		mtls.IdentityOf(clients[name]).Update(testutil.ServiceCertificate(t, next, name), nil)
 	}
 	m.await(func() string {
 		return fmt.Sprint("moved: ", overHTTP() != beforeHTTP, overGRPC() != beforeGRPC)
@@ -291,7 +291,7 @@ func TestInstanceWithAnExpiredCertificateLosesItsLease(t *testing.T) {
 	must(t, err)
 	expired := testutil.ServiceCertificate(t, m.pki, "web")
 	expired.Pair.Leaf.NotAfter = time.Now()
-	c.Identity().Update(expired, errors.New("no renewal"))
+	mtls.IdentityOf(c).Update(expired, errors.New("no renewal"))
 	m.await(func() string { return m.operator("enforce web on --force").stderr }, "their old rules")
 }
 

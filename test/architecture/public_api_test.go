@@ -19,8 +19,6 @@ func TestPublicAPIShowsOnlyPublicTypes(t *testing.T) {
 	} {
 		public = append(public, module+"/"+dir)
 	}
-	// The results of these methods of lb.Source are only passed on, from the client to the mesh.
-	passedOn := []string{"func() *" + module + "/mtls.Identity", "func() *" + module + "/lb/traffic.Counter"}
 	files := map[string]string{}
 	for _, line := range goList(t, append([]string{"-export", "-f", "{{.ImportPath}} {{.Export}}"}, public...)...) {
 		path, file, _ := strings.Cut(line, " ")
@@ -36,9 +34,6 @@ func TestPublicAPIShowsOnlyPublicTypes(t *testing.T) {
 		}
 		for _, name := range p.Scope().Names() {
 			for _, shown := range shownTypes(p.Scope().Lookup(name)) {
-				if slices.Contains(passedOn, shown.String()) {
-					continue
-				}
 				types.TypeString(shown, func(used *types.Package) string { // It is called for each named type.
 					if strings.HasPrefix(used.Path(), module) && !slices.Contains(public, used.Path()) {
 						t.Errorf("%s.%s shows %s, want only types of public packages", p.Name(), name, shown)

@@ -65,6 +65,14 @@ type Counter struct {
 	len      atomic.Int64
 }
 
+// CounterOf returns the counter of an lb.Source, or nil if the source reports no calls.
+func CounterOf(source interface{ CallCounter() any }) *Counter {
+	if counter := source.CallCounter(); counter != nil {
+		return counter.(*Counter)
+	}
+	return nil
+}
+
 // serviceCounts holds what has happened since the last report about a service.
 type serviceCounts struct {
 	mu     sync.Mutex

@@ -37,7 +37,7 @@ type counting struct {
 	counter traffic.Counter
 }
 
-func (s *counting) CallCounter() *traffic.Counter { return &s.counter }
+func (s *counting) CallCounter() any { return &s.counter }
 
 // WithCanary returns a source in which every service has a running rollout of a version. Its share is
 // not capped, and the pin header is Pin.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -20,7 +21,7 @@ import (
 func WantForRollout(t testing.TB, source lb.Source, want string) {
 	t.Helper()
 	var parts []string
-	reports := source.CallCounter().TakeRolloutReports("caller")
+	reports := traffic.CounterOf(source).TakeRolloutReports("caller")
 	for _, r := range reports {
 		for _, tries := range r.Tries {
 			if tries.Policy == 0 || tries.Retry || tries.Pinned {
@@ -53,7 +54,7 @@ func nameOf(tries api.TryReport) string {
 func Want(t testing.TB, source lb.Source, want string) {
 	t.Helper()
 	var parts []string
-	reports := source.CallCounter().TakeReports("caller")
+	reports := traffic.CounterOf(source).TakeReports("caller")
 	for _, r := range reports {
 		parts = append(parts, fmt.Sprintf("%d of %d failed", r.Failed, r.Count))
 		if r.Retries > 0 {

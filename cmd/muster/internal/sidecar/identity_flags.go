@@ -76,7 +76,7 @@ func (f *IdentityFlags) Variables() []string {
 
 // Start waits for the first certificate, and starts the Workload API. The caller must call stop.
 func (f *IdentityFlags) Start(ctx context.Context, sdk *client.Client) (stop func(), err error) {
-	id := sdk.Identity()
+	id := mtls.IdentityOf(sdk)
 	if id != nil {
 		err = f.awaitCertificate(ctx, id)
 	}
