@@ -81,6 +81,9 @@ func moduleImports(t *testing.T) map[string][]string {
 	t.Helper()
 	imports := map[string][]string{}
 	for _, line := range goList(t, "-f", `{{.ImportPath}}{{range .Imports}} {{.}}{{end}}`, "./...") {
+		if line == module {
+			continue // The root package has only a comment.
+		}
 		paths := strings.Fields(line)
 		var ours []string
 		for _, path := range paths[1:] {
@@ -220,7 +223,7 @@ func TestEachPackageIsInTheArchitecture(t *testing.T) {
 	page := readText(t, os.DirFS(root), "docs/architecture.md")
 	for _, path := range goList(t, "./...") {
 		pkg := strings.TrimPrefix(path, module+"/")
-		if within(pkg, testHelpers) || within(pkg, "examples") {
+		if path == module || withinAny(pkg, testHelpers, "examples") {
 			continue
 		}
 		if !strings.Contains(page, "\n| `"+pkg+"` |") {

@@ -11,12 +11,36 @@ import (
 	"testing"
 )
 
+// supported has the packages that users may import.
+var supported = []string{
+	"breaker", "client", "client/grpcresolver", "client/mesh", "clienttest", "health", "lb", "registry",
+}
+
+// Users take whatever they find below a supported package for supported too.
+func TestOnlySupportedPackagesCanBeImportedBelowTheSDK(t *testing.T) {
+	const libraries = `{{if ne .Name "main"}}{{.ImportPath}}{{end}}`
+	for _, path := range goList(t, "-f", libraries, "./client/...", "./lb/...", "./breaker/...", "./registry/...",
+		"./cmd/...") {
+		pkg := strings.TrimPrefix(path, module+"/")
+		if !slices.Contains(supported, pkg) && !strings.Contains(pkg, "/internal/") {
+			t.Errorf("users can import %s; move it below an internal directory", pkg)
+		}
+	}
+}
+
+func TestRootPackageNamesTheSupportedPackages(t *testing.T) {
+	comment := readText(t, os.DirFS(root), "doc.go")
+	for _, pkg := range supported {
+		if !strings.Contains(comment, "["+module+"/"+pkg+"]") {
+			t.Errorf("doc.go does not say what %s is for", pkg)
+		}
+	}
+}
+
 // A user can't name a type of an internal package, and must not depend on one of the server.
 func TestPublicAPIShowsOnlyPublicTypes(t *testing.T) {
 	var public []string
-	for _, dir := range []string{
-		"breaker", "client", "client/grpcresolver", "client/mesh", "clienttest", "health", "lb", "registry",
-	} {
+	for _, dir := range supported {
 		public = append(public, module+"/"+dir)
 	}
 	files := map[string]string{}
