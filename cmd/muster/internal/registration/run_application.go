@@ -60,8 +60,10 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	if err := r.identity.Validate(config); err != nil {
 		return err
 	}
-	if err := r.restrictToOwnUsers(&config); err != nil {
-		return err
+	if r.withProxy && r.withIdentity {
+		if err := config.AdmitOnlyOwnUsers(child != nil); err != nil {
+			return err
+		}
 	}
 	if child != nil {
 		child.Env = append(child.Env, r.variables(config)...)

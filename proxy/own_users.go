@@ -1,4 +1,4 @@
-package registration
+package proxy
 
 import (
 	"errors"
@@ -10,29 +10,29 @@ import (
 
 	"github.com/musterhq/muster/internal/proctree"
 	"github.com/musterhq/muster/internal/sockets"
-	"github.com/musterhq/muster/proxy"
 )
 
 // sharedProxyAdvice names the proxy that admits every local user.
 const sharedProxyAdvice = "use a standalone 'muster proxy --identity', which accepts connections from all local users"
 
-// restrictToOwnUsers prevents other users of the machine from making calls with the service's
-// identity through the proxy.
-func (r *runFlags) restrictToOwnUsers(config *proxy.Config) error {
-	// Without a command, root has no way to know which user the application runs as.
-	servesUnknownUser := os.Geteuid() == 0 && len(r.command) == 0
-	if !r.withProxy || !r.withIdentity || servesUnknownUser {
+// AdmitOnlyOwnUsers sets [Config.Admit], so that other users of the machine can't make calls with
+// the service's identity. hasChild says whether the application is a descendant of this process.
+// The config must have a listener.
+//
+// It changes nothing on a platform that does not reveal the user of a connection, and for root
+// without a child, which has no way to know which user the application runs as.
+func (c *Config) AdmitOnlyOwnUsers(hasChild bool) error {
+	if os.Geteuid() == 0 && !hasChild {
 		return nil
 	}
-	switch err := sockets.CheckPeerUser(config.Listeners()[0].(*net.TCPListener)); {
+	switch err := sockets.CheckPeerUser(c.Listeners()[0].(*net.TCPListener)); {
 	case errors.Is(err, errors.ErrUnsupported):
 		return nil
 	case err != nil:
 		return fmt.Errorf("the proxy cannot determine which local user opened a connection: %w; allow AF_NETLINK "+
 			"(for example, in the systemd unit's RestrictAddressFamilies), or %s", err, sharedProxyAdvice)
 	}
-	users := &ownUsers{known: map[int]bool{0: true, os.Geteuid(): true}, searchedAt: map[int]time.Time{}}
-	config.Admit = users.admit
+	c.Admit = newOwnUsers(os.Geteuid(), hasDescendantWithUser).admit
 	return nil
 }
 
@@ -43,12 +43,24 @@ const searchInterval = time.Second
 // ownUsers are root and the user of this process. If that is root, they also include the users of
 // its descendants, because an application that starts as root often switches to another user.
 type ownUsers struct {
+	self          int // the user ID of this process
+	hasDescendant func(uid int) bool
+
 	mu         sync.Mutex
 	known      map[int]bool      // by user ID
 	searchedAt map[int]time.Time // when the descendants were last searched for a user
 }
 
-// admit is [proxy.Config.Admit].
+func newOwnUsers(self int, hasDescendant func(uid int) bool) *ownUsers {
+	return &ownUsers{
+		self:          self,
+		hasDescendant: hasDescendant,
+		known:         map[int]bool{0: true, self: true},
+		searchedAt:    map[int]time.Time{},
+	}
+}
+
+// admit is [Config.Admit].
 func (u *ownUsers) admit(conn *net.TCPConn) error {
 	uid, err := sockets.PeerUser(conn)
 	if err != nil {
@@ -65,9 +77,9 @@ func (u *ownUsers) admit(conn *net.TCPConn) error {
 func (u *ownUsers) contains(uid int) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	maySearch := os.Geteuid() == 0 && time.Since(u.searchedAt[uid]) >= searchInterval
+	maySearch := u.self == 0 && time.Since(u.searchedAt[uid]) >= searchInterval
 	if !u.known[uid] && maySearch {
-		u.known[uid] = hasDescendantWithUser(uid)
+		u.known[uid] = u.hasDescendant(uid)
 		u.searchedAt[uid] = time.Now()
 	}
 	return u.known[uid]
