@@ -69,9 +69,6 @@ type Config struct {
 	OnError func(error)
 }
 
-// ErrExposed means that callers can reach the application without passing its forwarder.
-var ErrExposed = errors.New("callers can bypass mTLS and the access rules")
-
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits.
 // Before it passes on the first SIGTERM or SIGINT, it drains the instance. Once the child runs,
 // neither the end of ctx nor a failed registration stops it. If the child ends without being told

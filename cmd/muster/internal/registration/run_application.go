@@ -255,7 +255,7 @@ func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, pro
 	if exposed := i.Metadata[api.ExposedKey]; exposed != "" {
 		fmt.Fprintf(p.Stderr, "muster: warning: the application is also listening on %s, "+
 			"so callers can bypass mTLS; once access rules are enforced, the application will fail to start; %s\n",
-			exposed, r.loopbackAdvice())
+			exposed, r.exposureCheck().Advice())
 	}
 }
 

@@ -3,21 +3,16 @@ package registration
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net"
 	"net/netip"
-	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/cmd/muster/internal/ports"
 	"github.com/musterhq/muster/internal/ipaddr"
-	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registrar/process"
 	"github.com/musterhq/muster/registry"
@@ -134,34 +129,17 @@ func (r *runFlags) checkForwarder(ctx context.Context, i *registry.Instance) err
 	if err := r.forwarder.Check(ctx); err != nil {
 		return err
 	}
-	return r.checkExposure(i)
+	return r.exposureCheck().Run(i, r.forwarder.AdmitsPlain())
 }
 
-// checkExposure returns a [process.ErrExposed] if the application also listens on the network. As
-// long as the forwarder admits plaintext callers anyway, it only records the exposure in the
-// instance's metadata.
-func (r *runFlags) checkExposure(i *registry.Instance) error {
-	listening := sockets.ListeningAt(int(r.application.Port()))
-	// With --watch-port=false, nothing else waits for the child to listen, and this check would
-	// pass before there is a socket to examine. Sockets are visible only on Linux.
-	isStarting := len(listening) == 0 && len(r.command) > 0
-	if isStarting && !r.watchPort && runtime.GOOS == "linux" {
-		return fmt.Errorf("the application is not listening on %s", r.application)
+func (r *runFlags) exposureCheck() process.ExposureCheck {
+	ip, _ := netip.ParseAddr(r.instance.Address) // For a name, the zero address matches no socket.
+	return process.ExposureCheck{
+		Application: r.application,
+		Forwarder:   netip.AddrPortFrom(ip.Unmap(), uint16(r.instance.Port)),
+		IsChild:     len(r.command) > 0,
+		WatchPort:   r.watchPort,
 	}
-	exposed := strings.Join(r.exposedAddresses(listening), " and ")
-	if exposed == "" {
-		return nil
-	}
-	if !r.forwarder.AdmitsPlain() {
-		return fmt.Errorf("%w because the application is listening on %s; %s",
-			process.ErrExposed, exposed, r.loopbackAdvice())
-	}
-	i.Metadata = maps.Clone(i.Metadata)
-	if i.Metadata == nil {
-		i.Metadata = map[string]string{}
-	}
-	i.Metadata[api.ExposedKey] = exposed
-	return nil
 }
 
 func (r *runFlags) stopForwarder(ctx context.Context) {
@@ -172,29 +150,4 @@ func (r *runFlags) stopForwarder(ctx context.Context) {
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 	defer cancel()
 	r.forwarder.Close(closing)
-}
-
-// exposedAddresses returns where the application listens on the network, given the sockets at its
-// port.
-func (r *runFlags) exposedAddresses(listening []sockets.Socket) (exposed []string) {
-	isHarmless := func(s sockets.Socket) bool { return s.Network != "tcp" || s.Local.Addr().IsLoopback() }
-	onNetwork := slices.DeleteFunc(listening, isHarmless)
-	own, _ := sockets.SplitOwn(onNetwork)
-	for _, s := range onNetwork {
-		ip := s.Local.Addr()
-		isForwarder := int(s.Local.Port()) == r.instance.Port && net.ParseIP(r.instance.Address).Equal(ip.AsSlice())
-		// An unrelated program can use the same port on a specific address. A wildcard socket would
-		// conflict with the application's, so it must be the application's own.
-		isOtherProgram := len(r.command) > 0 && !ip.IsUnspecified() && !slices.Contains(own, s)
-		if !isForwarder && !isOtherProgram {
-			exposed = append(exposed, s.Local.String())
-		}
-	}
-	slices.Sort(exposed)
-	return slices.Compact(exposed)
-}
-
-func (r *runFlags) loopbackAdvice() string {
-	return fmt.Sprintf("bind it to %s only (in Express, use app.listen(port, '%[1]s'); "+
-		"in other servers, look for an option such as bind, host or listen_addresses)", r.application.Addr())
 }
