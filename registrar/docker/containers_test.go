@@ -84,6 +84,8 @@ func (f *fakeEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Api-Version", f.version.Load().(string))
 	case !strings.HasPrefix(r.URL.Path, fmt.Sprintf("/v%s/", f.version.Load())):
 		w.WriteHeader(http.StatusBadRequest)
+	case strings.HasSuffix(r.URL.Path, "/info"):
+		_ = encoder.Encode(map[string]string{"Name": "h"})
 	case strings.HasSuffix(r.URL.Path, "/events"):
 		f.stream(w, r)
 	case strings.HasSuffix(r.URL.Path, "/containers/json"):

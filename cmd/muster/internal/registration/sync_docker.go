@@ -3,17 +3,12 @@ package registration
 import (
 	"cmp"
 	"context"
-	"errors"
-	"net"
-	"os"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/docker"
 	"github.com/musterhq/muster/registry"
@@ -22,13 +17,7 @@ import (
 type dockerFlags struct {
 	syncFlags
 	address, hostName string
-
-	// localAddress is the one from which this machine reaches the nodes, or "" while it is unknown.
-	localAddress string
 }
-
-// errAddressChanged ends the sync for one owner, whose name contains the address.
-var errAddressChanged = errors.New("local address changed")
 
 func syncDocker(p *cli.Program) *cobra.Command {
 	var f dockerFlags
@@ -71,10 +60,11 @@ leases last 30 seconds.`,
 			}
 			defer engine.Close()
 			engine.Name = f.hostName
+			supervisor := f.newSupervisor(p, engine)
 			if f.runsOnce() {
-				return f.syncDockerOnce(cmd.Context(), p, engine)
+				return f.syncDockerOnce(cmd.Context(), p, supervisor)
 			}
-			return f.syncAtEachAddress(cmd.Context(), p, engine)
+			return supervisor.Run(cmd.Context())
 		},
 	}
 	cmd.Flags().SortFlags = false
@@ -91,97 +81,45 @@ func (f *dockerFlags) addSettingsTo(settings *pflag.FlagSet) {
 			"give each one a different name (defaults to the host name that the engine reports)")
 }
 
-// identify sets the name and the address of an engine, unless flags have set them.
-// Together they name the owner of the instances.
-func (f *dockerFlags) identify(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
-	if err := engine.ReadName(ctx); err != nil {
-		return err
+func (f *dockerFlags) newSupervisor(p *cli.Program, engine *docker.Engine) *docker.Supervisor {
+	return &docker.Supervisor{
+		Engine:  engine,
+		Address: f.address,
+		LocalAddress: func(ctx context.Context) (address string, err error) {
+			err = setAddress(ctx, p, &address)
+			return address, err
+		},
+		Connect: func(ctx context.Context, run func(context.Context, docker.Connection) error) error {
+			return f.syncUntilSignal(ctx, p, func(ctx context.Context, s runningSync) error {
+				return run(ctx, dockerConnection(p, s))
+			})
+		},
+		Leave: func(ctx context.Context, owner string) error {
+			p.Connection.Close()
+			return deregisterAll(ctx, p, owner)
+		},
 	}
-	// With --address, the local address is only needed to allow ports on loopback.
-	if err := setAddress(ctx, p, &f.localAddress); err != nil && f.address == "" {
-		return err
-	}
-	engine.Address = cmp.Or(f.address, f.localAddress)
-	engine.NodesOnLoopback = net.ParseIP(f.localAddress).IsLoopback()
-	return nil
 }
 
-func (f *dockerFlags) syncDockerOnce(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
+func dockerConnection(p *cli.Program, s runningSync) docker.Connection {
+	follow := func(ctx context.Context, owner string, newSource func(registrar.AddressWatch) registrar.Source) error {
+		sdk, err := p.Connection.SDKClient(client.Config{})
+		if err != nil {
+			return err
+		}
+		defer func() { _ = sdk.Close() }()
+		return s.follow(ctx, owner, newSource(sdk.AwaitAddressChange))
+	}
+	return docker.Connection{Log: s.log, Follow: follow}
+}
+
+func (f *dockerFlags) syncDockerOnce(ctx context.Context, p *cli.Program, s *docker.Supervisor) error {
 	ctx, cancel := context.WithTimeout(ctx, p.Connection.Timeout)
 	defer cancel()
-	if err := f.identify(ctx, p, engine); err != nil {
+	if err := s.Identify(ctx); err != nil {
 		return err
 	}
-	return f.syncOnce(ctx, p, engine.Owner(), engine.List)
-}
-
-// syncAtEachAddress starts the sync anew whenever the default of --address has changed.
-func (f *dockerFlags) syncAtEachAddress(ctx context.Context, p *cli.Program, engine *docker.Engine) error {
-	for {
-		err := f.syncUntilSignal(ctx, p, func(ctx context.Context, s runningSync) error {
-			return f.followDocker(ctx, p, engine, s)
-		})
-		if !errors.Is(err, errAddressChanged) {
-			return err
-		}
-		p.Connection.Close() // Connections from the old address get no responses.
-		log := f.log.NewLogger(p.Stderr)
-		log.Warn("local address changed", "from", engine.Address, "to", f.localAddress)
-		if err := deregisterAll(ctx, p, engine.Owner()); err != nil {
-			log.Warn("failed to deregister instances at the old address", "error", err,
-				"hint", "the instances remain registered until their leases expire")
-		}
-	}
-}
-
-func (f *dockerFlags) followDocker(ctx context.Context, p *cli.Program, engine *docker.Engine, s runningSync) error {
-	// After a boot, the engine and the network may start later than the sync.
-	var logged string
-	for err := f.identify(ctx, p, engine); err != nil; err = f.identify(ctx, p, engine) {
-		if errors.Is(err, docker.ErrGaveUp) {
-			return err
-		}
-		if ctx.Err() == nil && err.Error() != logged {
-			logged = err.Error()
-			s.log.Error("failed to start sync, retrying", "error", err)
-		}
-		if !concurrent.Sleep(ctx, time.Second) {
-			return nil
-		}
-	}
-	usesDefaults := f.address == "" && f.hostName == ""
-	if name, _ := os.Hostname(); usesDefaults && name != engine.Name {
-		s.log.Warn("container engine host name differs from the local host name",
-			"engine", engine.Name, "address", engine.Address,
-			"hint", "if the sync process runs in a container or on another machine, "+
-				"set --address to the address of the engine's host")
-	}
-
-	sdk, err := p.Connection.SDKClient(client.Config{})
-	if err != nil {
-		return err
-	}
-	defer func() { _ = sdk.Close() }()
-	return s.follow(ctx, engine.Owner(), f.source(engine, sdk.AwaitAddressChange))
-}
-
-// source follows the engine and the local address. Without --address, a change of that address ends
-// it with errAddressChanged.
-func (f *dockerFlags) source(engine *docker.Engine, watch registrar.AddressWatch) registrar.Source {
-	return func(ctx context.Context, update func([]registrar.Entry, error)) (err error) {
-		follow := func(ctx context.Context) { err = engine.Follow(ctx, update) }
-		for {
-			next := watch.RunUntilChange(ctx, f.localAddress, follow)
-			if err != nil || next == "" {
-				return err
-			}
-			f.localAddress = next
-			if f.address == "" {
-				return errAddressChanged
-			}
-			engine.NodesOnLoopback = net.ParseIP(next).IsLoopback()
-		}
-	}
+	return f.syncOnce(ctx, p, s.Engine.Owner(), s.Engine.List)
 }
 
 // deregisterAll deregisters the instances of an owner.
