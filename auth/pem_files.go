@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/musterhq/muster/internal/durable"
 )
 
 // OpenCAPool reads a file with the certificates of one or more CAs.
@@ -130,32 +132,16 @@ func keyFile(name string, content []byte) file {
 	return file{name: name, content: content, mode: keyMode}
 }
 
-// writeFiles creates a directory if necessary, and replaces files in it. It writes all files into a
-// staging directory before it renames the first, so a full disk does not leave a new key beside an
-// old certificate. If check is not nil, it gets the staging directory, and its error prevents the
-// renames.
+// writeFiles creates a directory if necessary, and replaces files in it. check may be nil; see
+// [durable.Replace].
 func writeFiles(dir string, check func(dir string) error, files ...file) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
+	if err := durable.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
 	defer func() { _ = syscall.Rmdir(dir) }() // This succeeds only if an error has left dir empty.
-	staging, err := os.MkdirTemp(dir, ".new")
-	if err != nil {
-		return err
-	}
-
+	var versions []durable.File
 	for _, f := range files {
-		if err == nil {
-			err = os.WriteFile(filepath.Join(staging, f.name), f.content, f.mode)
-		}
+		versions = append(versions, durable.File{Name: f.name, Mode: f.mode, Write: durable.Bytes(f.content)})
 	}
-	if err == nil && check != nil {
-		err = check(staging)
-	}
-	for _, f := range files {
-		if err == nil {
-			err = os.Rename(filepath.Join(staging, f.name), filepath.Join(dir, f.name))
-		}
-	}
-	return errors.Join(err, os.RemoveAll(staging))
+	return durable.Replace(dir, check, versions...)
 }

@@ -191,7 +191,8 @@ func TestStartWithCorruptedFiles(t *testing.T) {
 	}{
 		{name: "no corruption", corrupt: func(*testing.T, *testNode) {}},
 		{name: "unfinished files", log: "incomplete snapshot", corrupt: func(t *testing.T, n *testNode) {
-			for _, name := range []string{"node.json.new", "state.db.new", "raft/snapshots/9-99-9.tmp/state.bin"} {
+			names := []string{".muster-new-1/node.json", "state.db.new", "raft/snapshots/9-99-9.tmp/state.bin"}
+			for _, name := range names {
 				path := n.path(name)
 				err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, []byte("half"), 0o600))
 				if err != nil {

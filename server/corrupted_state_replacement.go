@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/membership"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/store/datadir"
 )
 
@@ -99,7 +100,7 @@ func (s *Server) markCorrupted(check *stateCheck) error {
 		return err
 	}
 	path := filepath.Join(s.config.DataDir, corruptedName)
-	write := func() error { return datadir.WriteFile(path, append(b, '\n')) }
+	write := func() error { return durable.WriteFile(path, append(b, '\n'), 0o600) }
 	if err := s.stalls.Watch(path, write); err != nil {
 		return fmt.Errorf("write corruption marker: %w", err)
 	}
@@ -130,7 +131,10 @@ func (s *Server) replaceCorrupted() (rejoin membership.Rejoin, err error) {
 		if err := s.quarantineState(); err != nil {
 			return rejoin, err
 		}
-		if err := datadir.Rename(filepath.Join(dir, corruptedName), filepath.Join(dir, replacedName)); err != nil {
+		if err := os.Rename(filepath.Join(dir, corruptedName), filepath.Join(dir, replacedName)); err != nil {
+			return rejoin, err
+		}
+		if err := durable.Sync(dir); err != nil {
 			return rejoin, err
 		}
 		last = mark

@@ -17,8 +17,8 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/store/codec"
-	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -87,11 +87,6 @@ func (v bootstrapVote) equal(other bootstrapVote) bool {
 // content of the file is unknown then. The monitor may be nil.
 func OpenIdentity(dir string, stalls *diskstall.Monitor, failed func(error), log *slog.Logger) (*Identity, error) {
 	id := &Identity{path: filepath.Join(dir, "node.json"), stalls: stalls, failed: failed, log: log}
-	// An interrupted write may have left a temporary file.
-	if err := os.Remove(id.path + ".new"); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return nil, err
-	}
-
 	b, err := os.ReadFile(id.path)
 	if errors.Is(err, os.ErrNotExist) {
 		id.isNew = true
@@ -227,7 +222,7 @@ func (id *Identity) change(edit func(*identityRecord) error) error {
 
 	b, err := encodeIdentity(rec)
 	if err == nil {
-		err = id.stalls.Watch(id.path, func() error { return datadir.WriteFile(id.path, b) })
+		err = id.stalls.Watch(id.path, func() error { return durable.WriteFile(id.path, b, 0o600) })
 	}
 	if err != nil {
 		err = fmt.Errorf("write node identity: %w", err)

@@ -113,27 +113,6 @@ func TestIdentityKeepsItsCluster(t *testing.T) {
 	}
 }
 
-func TestInterruptedIdentityWriteIsIgnored(t *testing.T) {
-	t.Parallel()
-	dir := t.TempDir()
-	id := newIdentity(t, dir)
-	temporary := id.path + ".new"
-	if err := os.WriteFile(temporary, []byte(`{"format":1,"raft_id":"half`+strings.Repeat("x", 4096)),
-		0o600); err != nil {
-		t.Fatal(err)
-	}
-	again := newIdentity(t, dir)
-	if _, err := os.Stat(temporary); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("the temporary file: %v, want ErrNotExist", err)
-	}
-	if err := again.storeCluster("A"); err != nil {
-		t.Error(err)
-	}
-	if got := newIdentity(t, dir).record(); got.ClusterID != "A" || got.RaftID != id.record().RaftID {
-		t.Errorf("got %+v, want cluster A and the same Raft id", got)
-	}
-}
-
 // After a failed write, the content of the file is unknown. So the node must stop, and must not rely on the change.
 func TestFailedIdentityWriteStopsTheNode(t *testing.T) {
 	t.Parallel()
@@ -144,7 +123,7 @@ func TestFailedIdentityWriteStopsTheNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Mkdir(id.path+".new", 0o700); err != nil { // in place of the temporary file
+	if err := errors.Join(os.Remove(id.path), os.Mkdir(id.path, 0o700)); err != nil { // No file can replace it.
 		t.Fatal(err)
 	}
 	if err := id.storeVote(bootstrapVote{ClusterID: "A"}); err == nil || failure == nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	nethttp "net/http"
 	"os"
 	"path/filepath"
@@ -50,8 +49,8 @@ func saveSnapshot(t *testing.T) (path string, content []byte) {
 
 func wantNoPartialFile(t *testing.T, path string) {
 	t.Helper()
-	if _, err := os.Stat(path + ".part"); !errors.Is(err, fs.ErrNotExist) {
-		t.Errorf("the partial file: %v, want that it does not exist", err)
+	if left, _ := filepath.Glob(filepath.Join(filepath.Dir(path), ".*")); len(left) > 0 {
+		t.Errorf("got the partial files %q, want none", left)
 	}
 }
 

@@ -19,9 +19,9 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/boltfile"
-	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -77,7 +77,7 @@ func Open(path string) (*File, error) {
 	c := &File{path: path, compactSize: minCompactSize}
 	err := c.open(path)
 	if err == nil && c.Created() {
-		err = datadir.Sync(filepath.Dir(path))
+		err = durable.Sync(filepath.Dir(path))
 	}
 	if err == nil {
 		if err = os.Remove(path + compactSuffix); errors.Is(err, fs.ErrNotExist) {

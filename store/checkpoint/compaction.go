@@ -9,7 +9,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"github.com/musterhq/muster/store/datadir"
+	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -54,5 +54,5 @@ func (c *File) compact() error {
 	old := *c
 	c.file = next.file
 	c.db = next.db
-	return errors.Join(datadir.Sync(filepath.Dir(c.path)), old.release())
+	return errors.Join(durable.Sync(filepath.Dir(c.path)), old.release())
 }

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/durable"
 )
 
 // ErrInUse means that another process uses the directory.
@@ -40,7 +42,7 @@ type Dir struct {
 // Open locks the data directory and creates it if it is missing. It returns [ErrInUse] if another
 // process has locked it. The lock ends with the process.
 func Open(path string) (*Dir, error) {
-	if err := os.MkdirAll(path, 0o700); err != nil {
+	if err := durable.MkdirAll(path, 0o700); err != nil {
 		return nil, fmt.Errorf("create data directory: %w", err)
 	}
 	if _, err := os.ReadDir(path); err != nil {
@@ -130,5 +132,5 @@ func Quarantine(dir, path string) (moved string, err error) {
 	if err := os.Rename(path, moved); err != nil {
 		return "", fmt.Errorf("move file to quarantine: %w", err)
 	}
-	return moved, errors.Join(Sync(quarantine), Sync(filepath.Dir(path)), Sync(dir))
+	return moved, errors.Join(durable.Sync(quarantine), durable.Sync(filepath.Dir(path)), durable.Sync(dir))
 }

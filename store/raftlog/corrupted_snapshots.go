@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/datadir"
 )
@@ -105,7 +106,7 @@ func (s *snapshotStore) writeChecksum(id string) error {
 	if err != nil {
 		return err
 	}
-	return s.watch(func() error { return datadir.WriteFile(filepath.Join(dir, checksumName), b) })
+	return s.watch(func() error { return durable.WriteFile(filepath.Join(dir, checksumName), b, 0o600) })
 }
 
 // NeedsSnapshot reports whether Raft has found the content of a snapshot corrupted, and no other

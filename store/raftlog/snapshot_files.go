@@ -16,7 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/musterhq/muster/api/fault"
-	"github.com/musterhq/muster/store/datadir"
+	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/store/diskspace"
 	"github.com/musterhq/muster/store/diskstall"
 )
@@ -194,7 +194,7 @@ func (s *snapshotSink) Write(b []byte) (n int, err error) {
 			return err
 		}
 		s.unsynced = 0
-		return datadir.Sync(filepath.Join(s.store.path, s.ID()+tmpSuffix, contentName))
+		return durable.Sync(filepath.Join(s.store.path, s.ID()+tmpSuffix, contentName))
 	})
 	return n, s.store.writeError(err)
 }

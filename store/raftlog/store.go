@@ -14,8 +14,8 @@ import (
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
 
+	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/store/boltfile"
-	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -59,7 +59,7 @@ type Store struct {
 // or an error of the file system. The caller must hold the lock on the data directory.
 func Open(c Config) (_ *Store, err error) {
 	dir := filepath.Join(c.DataDir, "raft")
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := durable.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("create Raft directory: %w", err)
 	}
 	s := &Store{config: c, fatal: &fatalError{report: c.OnFailure}}
@@ -111,7 +111,7 @@ func (s *Store) openBolt(path string) error {
 		return fmt.Errorf("open Raft log %s: %w", path, err)
 	}
 	if s.file.Created() {
-		return datadir.Sync(filepath.Dir(path))
+		return durable.Sync(filepath.Dir(path))
 	}
 	return nil
 }

@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/test/testcluster"
@@ -24,13 +26,24 @@ func TestWrittenFileSurvivesAPowerFailure(t *testing.T) {
 	disk := testcluster.NewDisk(t, 16)
 	path := filepath.Join(disk.Path, "node.json")
 	for _, want := range []string{"created", "replaced"} {
-		must(t, datadir.WriteFile(path, []byte(want)))
+		must(t, durable.WriteFile(path, []byte(want), 0o600))
 		disk.CutPower()
 		disk.Restore()
 		if got, err := os.ReadFile(path); string(got) != want {
 			t.Errorf("the file contains %q (%v), want %q", got, err, want)
 		}
 	}
+}
+
+// An empty ca.key would end the cluster's ability to issue certificates.
+func TestNewCASurvivesAPowerFailure(t *testing.T) {
+	disk := testcluster.NewDisk(t, 16)
+	dir := filepath.Join(disk.Path, "etc", "pki")
+	must(t, auth.Init(dir, ""))
+	disk.CutPower()
+	disk.Restore()
+	_, err := auth.OpenCA(dir, "")
+	must(t, err)
 }
 
 func TestBecomeOwner(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/fsm"
-	"github.com/musterhq/muster/store/datadir"
+	"github.com/musterhq/muster/internal/durable"
 )
 
 // sameFile reports whether two writers write to the same file, pipe or device.
@@ -144,35 +144,18 @@ func printSaved(p *cli.Program, summary fsm.Summary, name string) error {
 	return p.Print(summary, fmt.Sprintf("saved %s to %s\n", describeSnapshot(summary), name))
 }
 
-// replaceSnapshotFile writes a snapshot to a temporary file, and renames it after the snapshot was
-// verified.
-func replaceSnapshotFile(path string, download downloadFunc) (fsm.Summary, error) {
-	temporary := path + ".part"
-	// The temporary file may be left from an interrupted save, or be a link or a file of another
-	// user.
-	_ = os.Remove(temporary)
-	file, err := os.OpenFile(temporary, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err != nil {
-		return fsm.Summary{}, fmt.Errorf("save snapshot to %s: %w", path, err)
+// replaceSnapshotFile replaces a file with a snapshot, after the snapshot was verified.
+func replaceSnapshotFile(path string, download downloadFunc) (summary fsm.Summary, err error) {
+	var downloadErr error
+	dir, name := filepath.Split(path) // filepath.Dir would remove "..", which is wrong after a link.
+	err = durable.Replace(dir, nil, durable.File{Name: name, Mode: 0o600, Write: func(to io.Writer) error {
+		summary, downloadErr = download(to)
+		return downloadErr
+	}})
+	if err != nil && downloadErr == nil {
+		err = fmt.Errorf("save snapshot to %s: %w", path, err)
 	}
-	summary, err := download(file)
-	if err == nil {
-		err = file.Sync()
-	}
-	written, _ := file.Stat()
-	err = errors.Join(err, file.Close())
-	if current, _ := os.Lstat(temporary); err == nil && !os.SameFile(written, current) {
-		return fsm.Summary{}, fmt.Errorf("another command is already saving a snapshot to %s; use a different file",
-			path)
-	}
-	if err == nil {
-		err = os.Rename(temporary, path)
-	}
-	if err != nil {
-		return fsm.Summary{}, errors.Join(err, os.Remove(temporary))
-	}
-	dir, _ := filepath.Split(path) // filepath.Dir would remove "..", which is wrong after a link.
-	return summary, datadir.Sync(dir + ".")
+	return summary, err
 }
 
 func snapshotRestore(p *cli.Program) *cobra.Command {

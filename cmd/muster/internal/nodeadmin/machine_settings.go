@@ -1,15 +1,14 @@
 package nodeadmin
 
 import (
-	"errors"
 	"fmt"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/durable"
 )
 
 // The settings that 'muster tls init' adds to the directory of a node. They replace the files with
@@ -80,9 +79,9 @@ func writeSettings(dir string, machines []machine) error {
 	for _, m := range machines {
 		node := fmt.Appendf(nil, nodeSettings,
 			m.node, m.address(httpPort), m.address(peerPort), m.address(gossipPort), join)
-		err := errors.Join(
-			os.WriteFile(filepath.Join(dir, m.node, nodeSettingsFile), node, 0o644), //nolint:gosec // It has no secret.
-			os.WriteFile(filepath.Join(dir, m.node, clientSettingsFile), client, 0o600),
+		err := durable.Replace(filepath.Join(dir, m.node), nil,
+			durable.File{Name: nodeSettingsFile, Mode: 0o644, Write: durable.Bytes(node)},
+			durable.File{Name: clientSettingsFile, Mode: 0o600, Write: durable.Bytes(client)},
 		)
 		if err != nil {
 			return err

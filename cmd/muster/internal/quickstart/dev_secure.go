@@ -5,13 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/durable"
 )
 
 // devTLSDir is the CA directory of 'muster dev --secure'. It has what 'muster tls init' writes.
@@ -67,7 +67,7 @@ func (d devTLSDir) createToken(ctx context.Context, node string) error {
 	if err != nil {
 		return fmt.Errorf("create token: %w", err)
 	}
-	return os.WriteFile(d.tokenFile(), []byte(created.Body.Secret+"\n"), 0o600)
+	return durable.WriteFile(d.tokenFile(), []byte(created.Body.Secret+"\n"), 0o600)
 }
 
 // firstSteps returns commands to try on the secure cluster.
