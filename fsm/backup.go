@@ -28,7 +28,7 @@ func (b Backup) Index() uint64 { return b.state.Index }
 // WriteTo writes the snapshot, for [Inspect] and [Restore]. It always writes the same bytes.
 func (b Backup) WriteTo(to io.Writer) (int64, error) {
 	counter := &countingWriter{to: to}
-	err := writeSnapshot(counter, b.state)
+	err := WriteSnapshot(counter, b.state)
 	return counter.bytes, err
 }
 

@@ -370,7 +370,7 @@ func wantConsistent(t interface {
 	t.Helper()
 	p := m.current.Load()
 	var stream bytes.Buffer
-	err := writeSnapshot(&stream, *p)
+	err := WriteSnapshot(&stream, *p)
 	if err == nil {
 		_, _, err = readSnapshot(&stream, p.Loader()) // computes the hash again
 	}

@@ -479,7 +479,7 @@ func (r *scriptRun) restore() {
 		store.Set(&state, state.Tokens().Add(corrupted(r, numberedToken(1), 2)))
 	}
 	var backup bytes.Buffer
-	if writeSnapshot(&backup, state) != nil {
+	if WriteSnapshot(&backup, state) != nil {
 		return
 	}
 	steps := stepsOf(corrupted(r, pick(r, "r1", "r2", "r3", "r4"), 8), backup.Bytes(),

@@ -28,7 +28,7 @@ import (
 // stateBytes returns the snapshot of a machine.
 func stateBytes(t interface{ Fatal(args ...any) }, m *Machine) []byte {
 	var b bytes.Buffer
-	if err := writeSnapshot(&b, m.State()); err != nil {
+	if err := WriteSnapshot(&b, m.State()); err != nil {
 		t.Fatal(err)
 	}
 	return b.Bytes()

@@ -65,7 +65,7 @@ type snapshot struct {
 
 // Persist implements [raft.FSMSnapshot].
 func (s *snapshot) Persist(sink raft.SnapshotSink) error {
-	err := writeSnapshot(sink, s.state)
+	err := WriteSnapshot(sink, s.state)
 	if err == nil {
 		err = s.healthy() // The state may have been found corrupted in the meantime.
 	}
@@ -102,8 +102,8 @@ func (m *Machine) Restore(from io.ReadCloser) error {
 	return nil
 }
 
-// writeSnapshot writes the stream of a state.
-func writeSnapshot(to io.Writer, s store.State) error {
+// WriteSnapshot writes the stream of a state.
+func WriteSnapshot(to io.Writer, s store.State) error {
 	buffer := bufio.NewWriterSize(to, StreamBuffer)
 	w := codec.NewWriter(buffer, maxRecordSize)
 	sum := sha256.New()

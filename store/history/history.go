@@ -61,9 +61,9 @@ type Header struct {
 	Time        int64         // when the leader proposed the entry, in nanoseconds since 1970
 	By          *codec.Client // who requested the change; nil if the registry decided it
 
-	// truncated means that the size limit of budgetConditions has removed older records. Each
+	// Truncated means that the size limit of budgetConditions has removed older records. Each
 	// record copies the flag from the record before it, so the flag survives a snapshot.
-	truncated bool
+	Truncated bool
 }
 
 // Head implements [Record].
@@ -129,7 +129,7 @@ func pointToEqual[T comparable](a, b *T) bool {
 
 func (h History) truncated() bool {
 	newest := h.Newest()
-	return newest != nil && newest.Head().truncated
+	return newest != nil && newest.Head().Truncated
 }
 
 // Remove removes the record with the given number, which must exist and must not be the newest.
@@ -168,7 +168,7 @@ func recordFields(c *codec.Coder, h *Header, r *Record) {
 	codec.Number(c, 3, "term", &h.Term)
 	codec.Number(c, 4, "time", &h.Time)
 	codec.Optional(c, 5, "by", &h.By, func(by *codec.Client) { by.Fields(c) })
-	codec.Bool(c, 6, "truncated", &h.truncated)
+	codec.Bool(c, 6, "truncated", &h.Truncated)
 
 	recordType[Transition](c, 7, "instance", r)
 	recordType[PolicyChange](c, 8, "policy", r)

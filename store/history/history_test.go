@@ -65,7 +65,7 @@ func TestTransitionsShareTheirCauseAndClient(t *testing.T) {
 // sampleRecords returns a record of each type. All fields are set, with different values.
 func sampleRecords() []Record {
 	by := &codec.Client{Address: "a", UserAgent: "b", Name: "c", TokenID: "d"}
-	header := Header{Service: "s", Index: 1, Term: 2, Time: 3, By: by, truncated: true}
+	header := Header{Service: "s", Index: 1, Term: 2, Time: 3, By: by, Truncated: true}
 	ofCluster := header
 	ofCluster.Service = ""
 	changes := []FieldChange{

@@ -107,12 +107,12 @@ func sizeOfStrings(list []string) (size int) {
 // The size limits depend on the number of instances in the registry. The caller must hold x.mu.
 func (x *Index) addWithinLimits(history History, r Record, instances int) History {
 	head := r.Head()
-	head.truncated = history.truncated()
+	head.Truncated = history.truncated()
 	b := r.budget()
 	x.totals[b].bytes += sizeOf(r)
 
 	// Check all size limits, because they shrink with the registry. This happens before the record
-	// is added, because its truncated flag is part of its hash.
+	// is added, because its Truncated flag is part of its hash.
 	for each := range numBudgets {
 		for x.totals[each].bytes > sizeLimits[each].Bytes(instances) {
 			number := x.nextToRemove(history, each, head.Time)
@@ -120,7 +120,7 @@ func (x *Index) addWithinLimits(history History, r Record, instances int) Histor
 				break // The newest record must stay; see [History.Remove].
 			}
 			history = x.remove(history, number)
-			head.truncated = head.truncated || each == budgetConditions
+			head.Truncated = head.Truncated || each == budgetConditions
 		}
 	}
 
