@@ -72,11 +72,16 @@ func (c Checksum) MarshalText() ([]byte, error) { return []byte(c.String()), nil
 // Inspect reads a whole snapshot and verifies it. The error says what is wrong with it. Inspect
 // does not keep the instances in memory.
 func Inspect(from io.Reader) (Summary, error) {
+	return InspectWith(from, func(l *store.Loader) store.RecordLoader { return l })
+}
+
+// InspectWith is like [Inspect], but reads the records with a wrapper of its loader.
+func InspectWith(from io.Reader, wrap func(*store.Loader) store.RecordLoader) (Summary, error) {
 	sum := sha256.New()
 	counter := &countingWriter{to: sum}
 	loader := store.NewState().Loader()
 	loader.Registry.Visit = func(*registry.Instance) {} // The loader then validates the instances, and drops them.
-	state, h, err := readSnapshot(io.TeeReader(from, counter), loader)
+	state, h, err := readSnapshot(io.TeeReader(from, counter), wrap(loader))
 	if err != nil {
 		return Summary{}, err
 	}

@@ -142,9 +142,14 @@ func appendRecord(b []byte, kind byte, key, value []byte) []byte {
 	return append(b, value...)
 }
 
-// readSnapshot reads a stream to its end, and returns the state that the loader builds.
+// ReadSnapshot reads a stream to its end, and returns the state that the loader builds.
 // The error says what is wrong with the stream.
-func readSnapshot(from io.Reader, loader *store.Loader) (store.State, snapshotHeader, error) {
+func ReadSnapshot(from io.Reader, loader store.RecordLoader) (store.State, error) {
+	state, _, err := readSnapshot(from, loader)
+	return state, err
+}
+
+func readSnapshot(from io.Reader, loader store.RecordLoader) (store.State, snapshotHeader, error) {
 	records := codec.NewReader(bufio.NewReaderSize(from, StreamBuffer), maxRecordSize)
 	r := snapshotReader{loader: loader, sum: sha256.New()}
 	for {
@@ -165,7 +170,7 @@ func readSnapshot(from io.Reader, loader *store.Loader) (store.State, snapshotHe
 }
 
 type snapshotReader struct {
-	loader   *store.Loader
+	loader   store.RecordLoader
 	sum      hash.Hash
 	header   snapshotHeader
 	complete bool // the trailer was read

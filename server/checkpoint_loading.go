@@ -5,10 +5,12 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/musterhq/muster/server/prerelease"
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/store/datadir"
 	"github.com/musterhq/muster/store/diskstall"
+	"github.com/musterhq/muster/store/history"
 )
 
 // checkpointName is the file name of the checkpoint in the data directory.
@@ -32,20 +34,33 @@ func openDataDir(c Config) (*datadir.Dir, error) {
 }
 
 // openCheckpoint opens and loads the checkpoint. It replaces a corrupted one with an empty one,
-// because Raft's snapshot and log have the same data.
-func openCheckpoint(c Config, stalls *diskstall.Monitor) (*checkpoint.File, store.State, error) {
+// because Raft's snapshot and log have the same data. It does the same with one from before version
+// 0.1, after its data has become a Raft snapshot.
+func (s *Server) openCheckpoint() (*checkpoint.File, store.State, error) {
+	c := s.config
 	path := filepath.Join(c.DataDir, checkpointName)
-	file, state, err := loadCheckpoint(path, stalls)
+	file, state, err := loadCheckpoint(path, s.stalls)
 	if !errors.Is(err, checkpoint.ErrCorrupt) {
 		return file, state, err
 	}
+	isPrerelease := errors.Is(err, history.ErrPrerelease)
+	if isPrerelease {
+		if err := prerelease.ConvertDataDir(c.DataDir, path, c.Logger); err != nil {
+			return nil, store.State{}, fmt.Errorf("convert %s from a version before 0.1: %w", c.DataDir, err)
+		}
+		s.dataDir.ClearAbandoned() // The old version left its lock file as a crash does.
+	}
 
 	moved, moveErr := datadir.Quarantine(c.DataDir, path)
-	if moveErr != nil {
+	switch {
+	case moveErr != nil:
 		return nil, store.State{}, errors.Join(err, moveErr)
+	case isPrerelease:
+		c.Logger.Info("converted data from a version before 0.1", "old_checkpoint", moved)
+	default:
+		c.Logger.Warn("quarantined corrupted checkpoint", "error", err, "moved_to", moved)
 	}
-	c.Logger.Warn("quarantined corrupted checkpoint", "error", err, "moved_to", moved)
-	return loadCheckpoint(path, stalls)
+	return loadCheckpoint(path, s.stalls)
 }
 
 func loadCheckpoint(path string, stalls *diskstall.Monitor) (*checkpoint.File, store.State, error) {

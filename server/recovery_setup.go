@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/checkpoint"
 	"github.com/musterhq/muster/store/datadir"
+	"github.com/musterhq/muster/store/history"
 )
 
 // Recovery turns a stopped node into a new cluster, after the old cluster has permanently lost its
@@ -70,6 +71,9 @@ func checkpointIndex(path string) (uint64, error) {
 		return 0, nil
 	}
 	file, state, err := loadCheckpoint(path, nil)
+	if errors.Is(err, history.ErrPrerelease) {
+		return 0, history.ErrPrerelease
+	}
 	if errors.Is(err, checkpoint.ErrCorrupt) {
 		return 0, nil
 	}

@@ -125,7 +125,7 @@ func (s *Server) start(ctx context.Context, sockets sockets) (err error) {
 	}
 
 	// Load the state, and create the member of the cluster.
-	checkpoint, state, err := openCheckpoint(s.config, s.stalls)
+	checkpoint, state, err := s.openCheckpoint()
 	if err != nil {
 		return err
 	}

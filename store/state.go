@@ -135,6 +135,12 @@ func (s State) Header() Header {
 	}
 }
 
+// RecordLoader is a [Loader], or a wrapper of one that converts the records of an earlier format.
+type RecordLoader interface {
+	Add(kind byte, key, value []byte) error
+	Finish(Header) (State, error)
+}
+
 // Loader checks records and builds a state from them.
 // It must not be used concurrently, or after an error.
 type Loader struct {

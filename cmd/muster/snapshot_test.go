@@ -1,11 +1,13 @@
 package main
 
 import (
+	"archive/zip"
 	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	nethttp "net/http"
 	"os"
 	"path/filepath"
@@ -326,4 +328,30 @@ func TestBackupOfEveryVersionIsVerifiedAndRestored(t *testing.T) {
 			t.Errorf("the instance k1 of %s is missing after the restore", path)
 		}
 	}
+}
+
+// The backup has a policy with a rollout, whose encoding has changed.
+func TestBackupFromBeforeTheFirstReleaseIsRestored(t *testing.T) {
+	archive, err := zip.OpenReader("../../server/testdata/prerelease/e86f66c4.zip")
+	must(t, err)
+	defer archive.Close()
+	content, err := fs.ReadFile(archive, "backup.snapshot")
+	must(t, err)
+	path := filepath.Join(t.TempDir(), "backup.snapshot")
+	must(t, os.WriteFile(path, content, 0o600))
+
+	addr := serveCluster(t)
+	run(t, addr, "snapshot verify "+path).wantSuccess()
+	run(t, addr, "snapshot restore "+path).wantError(exitConflict, "--tokens")
+	run(t, addr, "snapshot restore --tokens keep "+path).
+		want(exitOK, "restored 8 instances in 4 services from "+path+" (index 5)\n")
+	run(t, addr, "policy payments").want(exitOK, `
+split:
+  "2": 0
+access:
+  allow:
+    - billing*
+    - shop
+  enforce: true
+`)
 }

@@ -26,11 +26,11 @@ func rolloutMessage(r *history.RolloutChange) string {
 	case history.StageRetried:
 		return subject + " can be rolled out again: an operator requested a retry"
 	case history.StagePromoted:
-		return subject + " promoted: " + RolloutReason(r.Reason)
+		return joined(subject+" promoted", ": ", RolloutReason(r.Reason))
 	case history.StageSkipped:
 		return subject + " accepted without a baseline comparison: " + RolloutReason(r.Reason)
 	default:
-		return subject + " rolled back: " + RolloutReason(r.Reason)
+		return joined(subject+" rolled back", ": ", RolloutReason(r.Reason))
 	}
 }
 

@@ -137,29 +137,42 @@ func (c *File) release() error {
 // returns [ErrCorrupt] or [ErrNewerFormat] if the content can't be used. The tables are passed to
 // [store.NewState].
 func (c *File) Load(more ...store.Table) (store.State, error) {
-	s := store.NewState(more...)
-	var header []byte
-	err := c.failed
-	if err == nil {
+	empty := store.NewState(more...)
+	s, header, err := c.read(empty, empty.Loader())
+	if err != nil {
+		return store.State{}, err
+	}
+	c.saved = describe(s)
+	c.header = header
+	c.unmapPages()
+	return s, nil
+}
+
+// Read returns the state that a loader builds from the file. Unlike [File.Load], it does not
+// prepare for [File.Save], because the loader may convert the records.
+func (c *File) Read(loader store.RecordLoader) (store.State, error) {
+	s, _, err := c.read(store.NewState(), loader)
+	return s, err
+}
+
+func (c *File) read(empty store.State, loader store.RecordLoader) (s store.State, header []byte, err error) {
+	s = empty
+	if err = c.failed; err == nil {
 		err = withRecover(func() error {
 			return c.db.View(func(tx *bbolt.Tx) (err error) {
 				// The ID tells whether the file was ever written.
 				// Missing buckets don't, because corruption can remove them.
 				if tx.ID() >= firstWrite {
-					s, header, err = load(tx, s)
+					s, header, err = load(tx, empty, loader)
 				}
 				return err
 			})
 		})
 	}
 	if err != nil {
-		return store.State{}, fmt.Errorf("load checkpoint %s: %w", c.path, err)
+		return store.State{}, nil, fmt.Errorf("load checkpoint %s: %w", c.path, err)
 	}
-
-	c.saved = describe(s)
-	c.header = header
-	c.unmapPages()
-	return s, nil
+	return s, header, nil
 }
 
 // Save replaces the content of the file. When it returns, the state is on disk. If it fails or is

@@ -46,7 +46,7 @@ func decodeHeader(value []byte) (h header, err error) {
 
 // load reads the state from the file. The argument empty is an empty state, which says what tables
 // there are.
-func load(tx *bbolt.Tx, empty store.State) (s store.State, headerValue []byte, err error) {
+func load(tx *bbolt.Tx, empty store.State, loader store.RecordLoader) (s store.State, headerValue []byte, err error) {
 	meta := tx.Bucket([]byte(headerBucket))
 	if meta == nil {
 		return s, nil, fmt.Errorf("%w: bucket %q is missing", ErrCorrupt, headerBucket)
@@ -57,7 +57,6 @@ func load(tx *bbolt.Tx, empty store.State) (s store.State, headerValue []byte, e
 		return s, nil, err
 	}
 
-	loader := empty.Loader()
 	corrupt := ErrCorrupt
 	for t := range empty.Tables() {
 		bucket := tx.Bucket([]byte(t.Name))

@@ -25,6 +25,7 @@ package history
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"iter"
 	"time"
@@ -149,10 +150,22 @@ func (h History) Load(key, value []byte) (_ History, err error) {
 		return h, err
 	}
 	r, err := decodeRecord(value)
+	if err != nil && isPrerelease(value) {
+		return h, ErrPrerelease
+	}
 	if err != nil {
 		return h, err
 	}
 	return h.Add(r), nil
+}
+
+// ErrPrerelease is the error for a record that only package server/prerelease can read.
+var ErrPrerelease = errors.New("the data is from a version before 0.1; see the upgrade steps in the changelog")
+
+// isPrerelease recognizes an old record by its second field, which is a number today.
+func isPrerelease(record []byte) bool {
+	var id string
+	return codec.Decode(record, func(c *codec.Coder) { codec.String(c, 2, "id", &id) }) == nil && id != ""
 }
 
 func recordHash(number uint64, r Record) codec.Hash {

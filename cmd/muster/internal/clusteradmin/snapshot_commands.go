@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/durable"
+	"github.com/musterhq/muster/server/prerelease"
 )
 
 // sameFile reports whether two writers write to the same file, pipe or device.
@@ -75,7 +76,7 @@ type downloadFunc func(to io.Writer) (fsm.Summary, error)
 func downloadSnapshot(ctx context.Context, p *cli.Program, c *apiclient.Client, stale bool, path string) downloadFunc {
 	return func(to io.Writer) (summary fsm.Summary, err error) {
 		err = apiclient.SaveSnapshot(ctx, c, stale, p.Connection.Timeout, func(snapshot io.Reader) (err error) {
-			if summary, err = fsm.Inspect(io.TeeReader(snapshot, to)); err != nil {
+			if summary, _, err = prerelease.InspectBackup(io.TeeReader(snapshot, to)); err != nil {
 				return fmt.Errorf("save snapshot to %s: %w", path, err)
 			}
 			return nil
@@ -204,7 +205,7 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	if seekErr != nil {
 		source = io.TeeReader(source, &kept)
 	}
-	summary, err := verifySnapshot(cmd.Context(), path, source)
+	summary, isOld, err := verifySnapshot(cmd.Context(), path, source)
 	if cmd.Context().Err() == nil && limited.N == 0 {
 		err = fmt.Errorf("%s exceeds the maximum snapshot size of %s",
 			cli.InputName(path), humanize.IBytes(fsm.MaxSnapshotSize))
@@ -217,8 +218,16 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	if seekErr != nil {
 		snapshot = bytes.NewReader(kept.Bytes())
 	}
-	timeout := p.Connection.Timeout
-	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, timeout, snapshot, summary.Bytes)
+	size := summary.Bytes
+	if isOld {
+		converted, err := prerelease.ConvertBackup(io.NewSectionReader(snapshot, 0, size))
+		if err != nil {
+			return fmt.Errorf("convert %s: %w; nothing was changed", cli.InputName(path), err)
+		}
+		snapshot = bytes.NewReader(converted)
+		size = int64(len(converted))
+	}
+	response, err := apiclient.RestoreSnapshot(cmd.Context(), client, tokens, p.Connection.Timeout, snapshot, size)
 	if tokens == "" && summary.Tokens > 0 {
 		err = cli.HintIf(err, fault.ErrConflict,
 			"if the cluster has no tokens, use --tokens to choose whether to restore the snapshot's tokens")
@@ -261,7 +270,7 @@ func inspectSnapshot(ctx context.Context, p *cli.Program, path string) error {
 		return err
 	}
 	defer func() { _ = file.Close() }()
-	summary, err := verifySnapshot(ctx, path, file)
+	summary, _, err := verifySnapshot(ctx, path, file)
 	if err != nil {
 		return err
 	}
@@ -278,12 +287,20 @@ func openSnapshot(ctx context.Context, path string) (*os.File, error) {
 	return file, err
 }
 
-func verifySnapshot(ctx context.Context, path string, snapshot io.Reader) (fsm.Summary, error) {
-	summary, err := cli.Interruptible(ctx, func() (fsm.Summary, error) { return fsm.Inspect(snapshot) })
+// verifySnapshot is [prerelease.InspectBackup] for a file of the user.
+func verifySnapshot(ctx context.Context, path string, snapshot io.Reader) (_ fsm.Summary, isOld bool, _ error) {
+	type result struct {
+		summary fsm.Summary
+		isOld   bool
+	}
+	r, err := cli.Interruptible(ctx, func() (r result, err error) {
+		r.summary, r.isOld, err = prerelease.InspectBackup(snapshot)
+		return r, err
+	})
 	if _, readFailed := errors.AsType[*fs.PathError](err); err != nil && !readFailed {
 		err = fmt.Errorf("%s is not a valid snapshot: %w", cli.InputName(path), err)
 	}
-	return summary, err
+	return r.summary, r.isOld, err
 }
 
 func describeSnapshot(s fsm.Summary) string {
