@@ -18,7 +18,6 @@ Tests:
   releases        roll out good, failing and slow versions under load; kill the leader or all nodes in each step
   recipes         run the recipes of the release guide at the default timeouts of Muster and of each tool; needs root
   rollouts        simulate the verdicts of muster rollout: ROLLOUTS=1000 in each scenario
-  upgrade         upgrade three nodes one by one under load, from a Git revision: FROM=the latest release, or else HEAD
   health-checks   test health checks under faults, and measure their cost: CHECKS=300 seconds each, TARGETS=10000
   corruption      flip bits in the files of a stopped node, or truncate them: CORRUPTIONS=300
   watch-replay    compare watchers with the log in random schedules: REPLAYS=10000
@@ -72,10 +71,6 @@ recipes)
 	;;
 rollouts)
 	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./node/rollout
-	;;
-upgrade)
-	release=$(git describe --tags --abbrev=0 --match 'v[0-9]*' 2>/dev/null || echo HEAD)
-	MUSTER_UPGRADE_FROM=${FROM:-$release} long_test test 1h ./upgrade
 	;;
 mesh)
 	MUSTER_MESH=${INSTANCES:-20} long_test test 1h -bench . ./mesh

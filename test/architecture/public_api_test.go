@@ -9,12 +9,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/musterhq/muster/test/release"
 )
 
-// supported has the packages that users may import.
-var supported = []string{
-	"breaker", "client", "client/grpcresolver", "client/mesh", "clienttest", "health", "lb", "registry",
-}
+var supported = release.SupportedPackages()
 
 // Users take whatever they find below a supported package for supported too.
 func TestOnlySupportedPackagesCanBeImportedBelowTheSDK(t *testing.T) {

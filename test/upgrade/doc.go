@@ -1,7 +1,6 @@
-// Package upgrade tests a rolling upgrade of a three-node cluster. The old version is built from
-// the Git history. During the upgrade, both old and new clients write to the registry, keep
-// instances registered and call those instances.
+// Package upgrade tests the steps of docs/guides/upgrade.md with real processes: a rolling upgrade
+// of a secure cluster from the latest release, and each way back. Clients of both versions use the
+// cluster throughout. The old version is built from the Git history.
 //
-// Run it with `FROM=REVISION scripts/long.sh upgrade`. FROM defaults to the latest release, or to
-// HEAD if there are no releases yet.
+// Run it with `.ci/full upgrade`. MUSTER_UPGRADE_FROM sets another revision to start from.
 package upgrade

@@ -2,201 +2,279 @@ package upgrade
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
-	"net/http/httptest"
-	"net/url"
-	"os"
-	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-func TestMain(m *testing.M) { testcluster.RunTests(m) }
-
 // newFeatures has a command line for each command version after the first. Add one with each new version.
 var newFeatures = map[int][]string{}
 
-// buildRevision returns the binary of a Git revision, and its command version.
-func buildRevision(t *testing.T, revision string) (binary string, commandVersion int) {
-	dir := t.TempDir()
-	const script = `git -C ../.. archive "$1" | tar -x -C "$2" && go -C "$2" build -o muster ./cmd/muster && cat ` +
-		`"$2/fsm/command.go"`
-	output, err := exec.CommandContext(t.Context(), "sh", "-c", script, "sh", revision, dir).CombinedOutput()
-	if err == nil {
-		_, err = fmt.Sscanf(string(regexp.MustCompile(`CommandVersion = \d+`).Find(output)), "CommandVersion = %d",
-			&commandVersion)
-	}
-	if err != nil {
-		t.Fatalf("build %s: %v\n%s", revision, err, output)
-	}
-	return filepath.Join(dir, "muster"), commandVersion
-}
-
-// clients are the processes of one version that use the cluster.
-type clients struct {
+// upgrade is a secure cluster with clients of both versions.
+type upgrade struct {
 	*testing.T
-	name, binary  string
-	nodes         []string
-	calls, writes atomic.Int64 // that have succeeded
+	*testcluster.Processes
+	older, newer *clients
+	intruder     *http.Client // has an identity that may not call payments
+	policy       string       // of payments, as the old command prints it
+	churned      int          // how often [upgrade.churn] was called
 }
 
-func (c *clients) command(args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(c.Context(), c.binary, args...)
-	cmd.Env = append(os.Environ(), "MUSTER_ADDR="+strings.Join(c.nodes, ","))
-	return cmd
-}
+func TestUpgradeAndRollbackUnderLoad(t *testing.T) {
+	u := startOldCluster(t)
+	n1, n2, n3 := u.Nodes[0], u.Nodes[1], u.Nodes[2]
+	backup := filepath.Join(t.TempDir(), "before.snapshot")
+	u.older.run("doctor")
+	u.older.run("snapshot", "save", backup)
 
-func (c *clients) run(args ...string) (output string) {
-	c.Helper()
-	text, err := c.command(args...).CombinedOutput()
-	if err != nil {
-		c.Errorf("%s muster %s: %v: %s", c.name, args, err, text)
-	}
-	return string(text)
-}
-
-func (c *clients) start(args ...string) {
-	cmd := c.command(args...)
-	if err := cmd.Start(); err != nil {
-		c.Fatal(err)
-	}
-	c.Cleanup(func() { _ = cmd.Wait() })
-}
-
-// startLoad starts an instance with a lease, calls through a proxy, and registrations. The load ends with ctx.
-func (c *clients) startLoad(ctx context.Context, running *sync.WaitGroup) {
-	instance := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
-	c.Cleanup(instance.Close)
-	_, port, _ := net.SplitHostPort(instance.Listener.Addr().String())
-	c.start("register", "payments", "--address", "127.0.0.1", "--port", port, "--meta", "version="+c.name, "--ttl",
-		"5s", "--keep")
-	proxy := &url.URL{Scheme: "http", Host: testutil.FreeAddress(c)}
-	c.start("proxy", "--listen", proxy.Host, "--caller", c.name)
-	client := &http.Client{Transport: &http.Transport{Proxy: http.ProxyURL(proxy)}, Timeout: 10 * time.Second}
-	call := func() error {
-		response, err := client.Post("http://payments/charge", "", nil)
-		if err != nil {
-			return err
-		}
-		defer response.Body.Close()
-		if response.StatusCode != http.StatusOK {
-			return fmt.Errorf("%s: %s", response.Status, response.Header.Get("Proxy-Status"))
-		}
-		c.calls.Add(1)
-		return nil
-	}
-	testutil.Eventually(c, time.Minute, call)
-	running.Go(func() {
-		for concurrent.Sleep(ctx, 5*time.Millisecond) {
-			if err := call(); err != nil {
-				c.Errorf("a call through the %s proxy: %v", c.name, err)
-			}
-		}
-	})
-	running.Go(func() {
-		for concurrent.Sleep(ctx, 50*time.Millisecond) {
-			c.run("register", c.name, "--id", fmt.Sprint(c.writes.Load()), "--address", "127.0.0.1", "--port", "1")
-			c.writes.Add(1)
-		}
-	})
-}
-
-func (c *clients) awaitWrites(n int64) {
-	want := c.writes.Load() + n
-	testutil.Eventually(c, 2*time.Minute, func() error {
-		if c.writes.Load() < want {
-			return fmt.Errorf("%d of %d writes", c.writes.Load(), want)
-		}
-		return nil
-	})
-}
-
-func TestUpgradeUnderLoad(t *testing.T) {
-	revision := os.Getenv("MUSTER_UPGRADE_FROM")
-	if revision == "" {
-		t.Skip("needs the Git history; run scripts/long.sh upgrade")
-	}
-	oldBinary, oldCommands := buildRevision(t, revision)
-	c := testcluster.PrepareProcesses(t, 3, "--bootstrap-expect=3", "--snapshot-threshold=20", "--trailing-logs=20",
-		"--log-level=debug")
-	for _, p := range c.Nodes {
-		p.SetBinary(oldBinary)
-		p.Start()
-	}
-	c.AwaitReady()
-	older := &clients{T: t, name: "old", binary: oldBinary, nodes: c.URLs()}
-	newer := &clients{T: t, name: "new", binary: testcluster.Binary(t), nodes: c.URLs()}
 	var load sync.WaitGroup
 	ctx, stopLoad := context.WithCancel(t.Context())
 	defer load.Wait()
 	defer stopLoad()
-	older.startLoad(ctx, &load)
-	newer.startLoad(ctx, &load)
+	u.older.startLoad(ctx, &load)
+	u.newer.startLoad(ctx, &load)
 
-	// The node stays away until it needs a Raft snapshot from the leader.
-	restart := func(p *testcluster.Process, version *clients, leader *testcluster.Process) {
-		t.Helper()
-		if err := p.Stop(); err != nil {
-			t.Errorf("%s: %v", p.Name, err)
+	t.Log("upgrading, with a rollback while one node is old")
+	u.replace(n1, u.newer.version, n3) // A new node reads an old leader's snapshot.
+	u.tryFeatures(false)
+	u.replace(n2, u.newer.version, n1)
+	u.replace(n2, u.older.version, n1) // An old node reads a new node's files, and a new leader's snapshot.
+	u.replace(n2, u.newer.version, n3)
+	u.tryFeatures(false)
+	u.replace(n3, u.newer.version, n2)
+	u.newer.run("doctor")
+
+	if u.newer.commandVersion == u.older.commandVersion {
+		t.Log("rolling back all nodes, and upgrading them again")
+		for _, v := range []version{u.older.version, u.newer.version} {
+			u.replace(n1, v, n2)
+			u.replace(n3, v, n2)
+			u.replace(n2, v, n1)
 		}
-		older.run("cluster", "transfer", leader.Name)
-		older.awaitWrites(150)
-		before := len(p.Log())
-		p.SetBinary(version.binary)
+	} else {
+		u.tryFeatures(true)
+		u.wantRollbackRefused(n1)
+	}
+	stopLoad()
+	load.Wait()
+	u.wantNothingLost()
+
+	t.Log("rolling back with the backup")
+	u.restoreWithOldVersion(backup)
+}
+
+// startOldCluster starts a cluster of the old version, and gives it everything that an upgrade must keep.
+func startOldCluster(t *testing.T) *upgrade {
+	old := buildOld(t)
+	c := testcluster.PrepareProcesses(t, 3, testcluster.Secure, testcluster.StableLeader, "--bootstrap-expect=3",
+		"--snapshot-threshold=20", "--trailing-logs=20", "--log-level=debug")
+	for _, p := range c.Nodes {
+		p.SetBinary(old.muster)
 		p.Start()
-		c.AwaitReady()
-		newer.awaitWrites(150) // The nodes compare their hashes every 10 s.
-		if !strings.Contains(p.Log()[before:], "Installed remote snapshot") {
-			t.Errorf("%s has got no snapshot", p.Name)
+	}
+	c.AwaitReady()
+	u := &upgrade{T: t, Processes: c, older: &clients{T: t, version: old, cluster: c}}
+	operator := u.older
+	token := strings.TrimSpace(operator.run("token", "create", "apps", "--write", "*", "--identity", "*"))
+	u.older.token = token
+	u.newer = &clients{T: t, version: buildNew(t), cluster: c, token: token}
+
+	policy := filepath.Join(t.TempDir(), "policy.yaml")
+	testutil.WriteFile(t, policy, "timeout: 7s\nroutes: [{prefix: /prices, idempotent: true}]\n")
+	operator.run("policy", "payments", "-f", policy)
+	u.older.start(old.service, "-name", "payments", "-version", accepted)
+	u.newer.start(u.newer.service, "-name", "payments", "-version", accepted)
+	u.awaitPayments(2)
+	operator.run("rollout", "enable", "payments")
+	u.older.start(old.service, "-name", "payments", "-version", rejected)
+	u.awaitPayments(3)
+	operator.run("rollout", "abort", "payments", rejected)
+	operator.run("allow", "payments", "shop", "web")
+	operator.run("enforce", "payments", "on", "--force")
+	u.policy = operator.run("policy", "payments")
+	u.intruder = u.older.startProxy("intruder")
+
+	for range 10 {
+		u.churn()
+	}
+	var history api.TransitionList
+	u.get("/v1/transitions?limit=1", &history)
+	if history.CompleteSince == nil {
+		t.Fatal("the history is not full")
+	}
+	u.wantIntact()
+	return u
+}
+
+func (u *upgrade) get(path string, body any) {
+	u.Helper()
+	response, err := testcluster.Get(u.Context(), u.Leader().HTTP+path)
+	if err != nil || response.Status != http.StatusOK {
+		u.Fatalf("GET %s: %d %s %v", path, response.Status, response.Body, err)
+	}
+	must(u.T, json.Unmarshal([]byte(response.Body), body))
+}
+
+func (u *upgrade) awaitPayments(want int) {
+	u.Helper()
+	testutil.Eventually(u, time.Minute, func() error {
+		instances, err := testcluster.Instances(u.Context(), u.Leader().HTTP, "payments")
+		if err == nil && len(instances) != want {
+			err = fmt.Errorf("payments has %d instances, want %d", len(instances), want)
+		}
+		return err
+	})
+}
+
+// churn adds records to the history. Once that is full, each node must evict the same ones.
+func (u *upgrade) churn() {
+	u.Helper()
+	u.churned++
+	for _, format := range []string{
+		`{"register": {"service": "churn", "id": %q, "address": "127.0.0.1", "port": 1}}`,
+		`{"register": {"service": "churn", "id": %q, "address": "127.0.0.1", "port": 2, "tags": ["a"]}}`,
+		`{"deregister": {"service": "churn", "id": %q}}`,
+	} {
+		var operations []string
+		for n := range 1000 {
+			operations = append(operations, fmt.Sprintf(format, fmt.Sprint(u.churned, "-", n)))
+		}
+		testcluster.Batch(u, u.Leader().HTTP, operations)
+	}
+}
+
+// replace restarts a node with a version. The node stays away until it needs a snapshot from the leader.
+func (u *upgrade) replace(p *testcluster.Process, v version, leader *testcluster.Process) {
+	u.Helper()
+	must(u.T, p.Stop())
+	u.older.run("cluster", "transfer", leader.Name)
+	u.older.awaitWrites(100)
+	before := len(p.Log())
+	p.SetBinary(v.muster)
+	p.Start()
+	u.AwaitReady()
+	if !strings.Contains(p.Log()[before:], "Installed remote snapshot") {
+		u.Errorf("%s has got no snapshot, want that the log is compacted", p.Name)
+	}
+	u.churn()
+	u.newer.awaitWrites(5)
+	u.wantIntact()
+}
+
+// wantIntact checks that all nodes have one state, with the rules from before the upgrade. The load checks that the
+// rejected version gets no call.
+func (u *upgrade) wantIntact() {
+	u.Helper()
+	for _, c := range []*clients{u.older, u.newer} {
+		c.writing.Lock()
+		defer c.writing.Unlock()
+	}
+	for _, p := range u.Nodes {
+		if !p.Running() {
+			u.Fatalf("%s has exited:\n%s", p.Name, p.Log())
 		}
 	}
-	tryFeatures := func(allowed bool) {
-		t.Helper()
-		for version, args := range newFeatures {
-			for _, node := range c.URLs() {
-				output, err := newer.command(append(args, "--addr", node)...).CombinedOutput()
-				if (allowed && err != nil) || (!allowed && version > oldCommands &&
-					!strings.Contains(string(output), "upgrade all nodes first")) {
-					t.Errorf("muster %s at %s: %v: %s", args, node, err, output)
-				}
+	testcluster.RequireSameState(u, u.Processes)
+	if got := u.older.run("policy", "payments"); got != u.policy {
+		u.Errorf("the policy is\n%s\nwant\n%s", got, u.policy)
+	}
+	var rollout api.Rollout
+	if u.get("/v1/rollouts/payments?version="+rejected, &rollout); rollout.State != "rolled_back" {
+		u.Errorf("the rejected version is %s", rollout.State)
+	}
+	u.wantIntruderRefused()
+}
+
+func (u *upgrade) wantIntruderRefused() {
+	u.Helper()
+	testutil.Eventually(u, time.Minute, func() error { // The proxy may still be starting.
+		err := charge(u.intruder, "http://payments/charge")
+		if err == nil {
+			u.Fatal("a caller that is not allowed has reached payments")
+		}
+		if !strings.Contains(err.Error(), "403") {
+			return err
+		}
+		return nil
+	})
+}
+
+func (u *upgrade) tryFeatures(allowed bool) {
+	u.Helper()
+	for commandVersion, args := range newFeatures {
+		if commandVersion <= u.older.commandVersion {
+			continue
+		}
+		for _, node := range u.URLs() {
+			output, err := u.newer.command(append(args, "--addr", node)...).CombinedOutput()
+			wasPostponed := strings.Contains(string(output), "upgrade all nodes first")
+			if (allowed && err != nil) || (!allowed && !wasPostponed) {
+				u.Errorf("muster %s at %s: %v: %s", args, node, err, output)
 			}
 		}
 	}
-	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-	restart(n1, newer, n3)
-	tryFeatures(false) // under an old leader
-	restart(n2, newer, n1)
-	restart(n2, older, n1)
-	restart(n2, newer, n1)
-	tryFeatures(false)
-	older.run("cluster", "transfer", n3.Name)
-	restart(n3, newer, n2)
-	tryFeatures(true)
-	older.awaitWrites(150)
-	stopLoad()
-	load.Wait()
+}
 
-	testcluster.RequireSameState(t, c)
-	for _, version := range []*clients{older, newer} {
-		stored, err := testcluster.Instances(t.Context(), c.Leader().HTTP, version.name)
-		if err != nil || int64(len(stored)) != version.writes.Load() {
-			t.Errorf("%d of %d %s writes are stored; error: %v", len(stored), version.writes.Load(), version.name, err)
-		}
-		if history := version.run("why", "payments"); strings.Contains(history, "expired") {
-			t.Errorf("a lease has expired:\n%s", history)
-		}
-		t.Logf("%s clients: %d calls, %d writes\n%s", version.name, version.calls.Load(), version.writes.Load(),
-			version.run("calls", "payments"))
+// wantRollbackRefused tries the old version on a follower after the cluster has used a new kind of entry.
+func (u *upgrade) wantRollbackRefused(p *testcluster.Process) {
+	must(u.T, p.Stop())
+	before := len(p.Log())
+	p.SetBinary(u.older.muster)
+	p.Start()
+	if status := p.AwaitExit(); status == 0 || !strings.Contains(p.Log()[before:], "upgrade Muster") {
+		u.Errorf("the old version exited with %d, want an error that asks for an upgrade:\n%s", status, p.Log()[before:])
 	}
+	p.SetBinary(u.newer.muster)
+	p.Start()
+	u.AwaitReady()
+	u.wantIntact()
+}
+
+func (u *upgrade) wantNothingLost() {
+	for _, c := range []*clients{u.older, u.newer} {
+		stored, err := testcluster.Instances(u.Context(), u.Leader().HTTP, c.name)
+		if err != nil || int64(len(stored)) != c.writes.Load() {
+			u.Errorf("%d of %d %s writes are stored; error: %v", len(stored), c.writes.Load(), c.name, err)
+		}
+		u.Logf("%s clients: %d calls, %d writes", c.name, c.calls.Load(), c.writes.Load())
+	}
+	// The history can't tell whether a lease has expired, because it has evicted its older records.
+	instances, err := testcluster.Instances(u.Context(), u.Leader().HTTP, "payments")
+	must(u.T, err)
+	for _, i := range instances {
+		if i.ModifyIndex != i.CreateIndex {
+			u.Errorf("%s has changed at index %d, want that its lease has never expired", i.ID, i.ModifyIndex)
+		}
+	}
+}
+
+// restoreWithOldVersion takes the last way back: a new cluster of the old version, with the backup.
+func (u *upgrade) restoreWithOldVersion(backup string) {
+	for _, p := range u.Nodes {
+		must(u.T, p.Stop())
+	}
+	for _, p := range u.Nodes {
+		p.Wipe()
+		p.SetBinary(u.older.muster)
+		p.Start()
+	}
+	u.AwaitReady()
+	u.older.run("snapshot", "restore", backup, "--tokens", "restore")
+	testcluster.RequireSameState(u, u.Processes)
+	u.awaitPayments(3)
+
+	// A restore disables automatic rollouts, so the rejected version needs a share of 0.
+	u.older.run("split", "payments", rejected+"=0")
+	proxy := u.older.startProxy("web") // It needs the restored token.
+	testutil.Eventually(u, time.Minute, func() error { return charge(proxy, "http://payments/charge") })
+	u.wantIntruderRefused()
 }
