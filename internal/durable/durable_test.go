@@ -99,7 +99,8 @@ func TestConcurrentWritersDoNotMix(t *testing.T) {
 func TestAbandonedFilesAreRemoved(t *testing.T) {
 	dir := t.TempDir()
 	long := time.Now().Add(-abandonedAfter - time.Minute)
-	for name, at := range map[string]time.Time{stagingPrefix + "1": long, stagingPrefix + "2": time.Now(), "old": long} {
+	changed := map[string]time.Time{stagingPrefix + "1": long, stagingPrefix + "2": time.Now(), "old": long}
+	for name, at := range changed {
 		must(t, os.MkdirAll(filepath.Join(dir, name, "half"), 0o700))
 		must(t, os.Chtimes(filepath.Join(dir, name), at, at))
 	}

@@ -40,7 +40,7 @@ func TestExposureOfRealSockets(t *testing.T) {
 		t.Errorf("on all addresses: got %v, want ErrExposed", err)
 	}
 	if err := check.Run(&instance, true); err != nil || instance.Metadata[api.ExposedKey] != wildcard {
-		t.Errorf("while plaintext is admitted: got %v and %v, want %s in the metadata", err, instance.Metadata, wildcard)
+		t.Errorf("with plaintext: got %v and %v, want %s in the metadata", err, instance.Metadata, wildcard)
 	}
 	if len(metadata) != 1 {
 		t.Errorf("the caller's metadata was changed to %v", metadata)
