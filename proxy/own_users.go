@@ -13,7 +13,7 @@ import (
 )
 
 // sharedProxyAdvice names the proxy that admits every local user.
-const sharedProxyAdvice = "use a standalone 'muster proxy --identity', which accepts connections from all local users"
+const sharedProxyAdvice = "run a standalone 'muster proxy' with the identity, which accepts all local users"
 
 // AdmitOnlyOwnUsers sets [Config.Admit], so that other users of the machine can't make calls with
 // the service's identity. hasChild says whether the application is a descendant of this process.

@@ -101,7 +101,7 @@ func (s *Supervisor) follow(ctx context.Context, c Connection, usesDefaults bool
 		c.Log.Warn("container engine host name differs from the local host name",
 			"engine", s.Engine.Name, "address", s.Engine.Address,
 			"hint", "if the sync process runs in a container or on another machine, "+
-				"set --address to the address of the engine's host")
+				"change the address setting to the address of the engine's host")
 	}
 	return c.Follow(ctx, s.Engine.Owner(), s.source)
 }
