@@ -11,7 +11,6 @@ package prerelease
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/hex"
 	"errors"
 	"io"
@@ -101,11 +100,16 @@ func convertLog(file *checkpoint.File, storage *raftlog.Store) error {
 
 	log := storage.Log()
 	last, err := log.LastIndex()
-	for index := meta.Index + 1; index <= last && err == nil; index++ {
+	if err != nil {
+		return err
+	}
+	for index := meta.Index + 1; index <= last; index++ {
 		var entry raft.Log
-		switch err = log.GetLog(index, &entry); {
+		switch err := log.GetLog(index, &entry); {
+		case err != nil:
+			return err
 		case index > state.Index && entry.Type == raft.LogCommand:
-			err = cmp.Or(err, ErrUnappliedWrites)
+			return ErrUnappliedWrites
 		case index > state.Index: // The entry stays in the log, because it may not be committed.
 		case entry.Type == raft.LogConfiguration:
 			meta.Configuration = raft.DecodeConfiguration(entry.Data)
@@ -114,9 +118,6 @@ func convertLog(file *checkpoint.File, storage *raftlog.Store) error {
 			meta.Index = index
 			meta.Term = entry.Term
 		}
-	}
-	if err != nil {
-		return err
 	}
 
 	_, transport := raft.NewInmemTransport("") // Raft uses it only to encode addresses.
