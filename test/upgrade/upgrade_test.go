@@ -2,7 +2,6 @@ package upgrade
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"path/filepath"
@@ -121,7 +120,7 @@ func (u *upgrade) get(path string, body any) {
 	if err != nil || response.Status != http.StatusOK {
 		u.Fatalf("GET %s: %d %s %v", path, response.Status, response.Body, err)
 	}
-	must(u.T, json.Unmarshal([]byte(response.Body), body))
+	must(u.T, response.Decode(body))
 }
 
 func (u *upgrade) awaitPayments(want int) {
@@ -231,7 +230,7 @@ func (u *upgrade) wantRollbackRefused(p *testcluster.Process) {
 	p.SetBinary(u.older.muster)
 	p.Start()
 	if status := p.AwaitExit(); status == 0 || !strings.Contains(p.Log()[before:], "upgrade Muster") {
-		u.Errorf("the old version exited with %d, want an error that asks for an upgrade:\n%s", status, p.Log()[before:])
+		u.Errorf("the old version exited with %d, want that it asks for an upgrade:\n%s", status, p.Log()[before:])
 	}
 	p.SetBinary(u.newer.muster)
 	p.Start()
