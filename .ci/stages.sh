@@ -40,6 +40,13 @@ require() {
 	done
 }
 
+# fetch_history completes a shallow clone, because the linters and the tests compare with earlier commits.
+fetch_history() {
+	if [[ $(git rev-parse --is-shallow-repository) == true ]]; then
+		git fetch --quiet --unshallow
+	fi
+}
+
 # run_stages NAME... calls the function stage_NAME for each name, and prints the times. The first command that fails ends the script.
 run_stages() {
 	local times=''

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs the tools that tests need, if they are missing, and downloads the Go modules of test/interop.
+# Installs the tools that tests and linters need, if they are missing.
 #
 #   install-tools.sh DIR TOOL...
 #
@@ -13,7 +13,7 @@ dir=$1
 declare -A conda=(
 	[caddy]=caddy=2.11 [traefik]=traefik=3.7 [prometheus]=prometheus=2.34 [nomad]=nomad=1.11 [podman]=podman=5.8 [runc]=runc=1.4
 	[docker-compose]=docker-compose=5.5 [helm]=kubernetes-helm=4.2 [kubectl]=kubernetes-client=1.34 [etcd]=etcd=3.4 [consul]=consul=1.7
-	[goreleaser]=goreleaser=2
+	[goreleaser]=goreleaser=2 [shellcheck]=shellcheck=0.11 [ruff]=ruff=0.16 [mypy]=mypy=2.3
 	[kube-apiserver]=kubernetes-server=1.34 [kube-controller-manager]=kubernetes-server=1.34 [kube-scheduler]=kubernetes-server=1.34
 )
 # Each of these gets an environment of its own, so that versions can coexist. The values are the package and the path of its program.
@@ -55,7 +55,7 @@ conda_packages=()
 runtimes=()
 npm_packages=()
 unpack_promtool=false
-for tool in ip "${@:2}"; do
+for tool in "${@:2}"; do
 	if present "$tool"; then
 		continue
 	elif [[ $tool == promtool ]]; then
@@ -109,7 +109,3 @@ if $unpack_promtool; then
 	(cd "$dir/promtool" && apt-get -qq download "$package" && dpkg -x ./*.deb . && rm ./*.deb)
 	ln -sf ../promtool/usr/bin/promtool "$dir/bin/"
 fi
-
-# The tests build muster and the tests of Consul's client without a network.
-go list -deps ./cmd/muster >/dev/null
-go -C test/interop list -deps -test ./... github.com/hashicorp/consul/api >/dev/null
