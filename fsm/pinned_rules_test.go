@@ -36,6 +36,7 @@ func TestFixedLogsHaveTheHashesOfTheFirstRelease(t *testing.T) {
 		{"idempotency keys", fillIdempotencyKeys, "dc6a00731d5c1d0e", "5893613a233aef13"},
 		{"retained maintenances", fillMaintenances, "2055495acad5fe59", "f935b52bf2d60beb"},
 		{"limits of one instance", exceedInstanceLimits, "95760adc1f01aed5", "a438170c2e572fec"},
+		{"stopped versions", replaceVersions, "4bd7f081587d447e", "3b89c4d791e50555"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -190,6 +191,18 @@ func fillRollouts(l *fixedLog) {
 		}
 	}
 	wantEvicted[*history.RolloutChange](l, 20*day/count+3)
+}
+
+// A policy forgets old versions that no longer run.
+func replaceVersions(l *fixedLog) {
+	const count = 40
+	l.apply(PolicyChange{Policy: registry.Policy{Service: "s", AutoRollout: new(registry.Duration(60e9))}})
+	for n := range count {
+		l.write(fixedRegister("s", "i", fmt.Sprint(n)))
+	}
+	if kept := len(l.machine.State().Registry.Policy("s").Rollouts); kept >= count {
+		l.Errorf("%d rollouts are kept, want that some are evicted", kept)
+	}
 }
 
 func fillIncidents(l *fixedLog) {
