@@ -1,6 +1,6 @@
 // Package callreport defines the rules for the traffic reports that clients send to nodes:
-// reporting intervals, size limits, validation and latency buckets. Package internal/lb/traffic produces the
-// reports, and package node/calls stores and merges them.
+// reporting intervals, size limits, validation and latency buckets. Package internal/lb/traffic
+// produces the reports, and package node/calls stores and merges them.
 package callreport
 
 import "time"
