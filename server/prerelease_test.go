@@ -174,6 +174,8 @@ func TestInterruptedConversionIsRepeated(t *testing.T) {
 				c.Fatal(err)
 			}
 		}
+		// A node that has just installed a snapshot has a checkpoint that is older than its log.
+		testutil.WriteFile(c, c.nodes[1].path(checkpointName), readText(c.T, c.nodes[0].path(checkpointName)))
 		time.Sleep(time.Second) // The name of a snapshot contains the time.
 		c.start(c.nodes...)
 		c.wantConverted()
