@@ -15,8 +15,11 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// newFeatures has a command line for each command version after the first. Add one with each new version.
-var newFeatures = map[int][]string{}
+// request is sent to one node, because a command would move on to another node after a refusal.
+type request struct{ method, path, body string }
+
+// newFeatures has a write for each command version after the first. Add one with each new version.
+var newFeatures = map[int]request{}
 
 // upgrade is a secure cluster with clients of both versions.
 type upgrade struct {
@@ -44,11 +47,11 @@ func TestUpgradeAndRollbackUnderLoad(t *testing.T) {
 
 	t.Log("upgrading, with a rollback while one node is old")
 	u.replace(n1, u.newer.version, n3) // A new node reads an old leader's snapshot.
-	u.tryFeatures(false)
+	u.tryFeatures(false, n1)
 	u.replace(n2, u.newer.version, n1)
 	u.replace(n2, u.older.version, n1) // An old node reads a new node's files, and a new leader's snapshot.
 	u.replace(n2, u.newer.version, n3)
-	u.tryFeatures(false)
+	u.tryFeatures(false, n1, n2)
 	u.replace(n3, u.newer.version, n2)
 	u.newer.run("doctor")
 
@@ -60,7 +63,7 @@ func TestUpgradeAndRollbackUnderLoad(t *testing.T) {
 			u.replace(n2, v, n1)
 		}
 	} else {
-		u.tryFeatures(true)
+		u.tryFeatures(true, n1, n2, n3)
 		u.wantRollbackRefused(n1)
 	}
 	stopLoad()
@@ -207,18 +210,30 @@ func (u *upgrade) wantIntruderRefused() {
 	})
 }
 
-func (u *upgrade) tryFeatures(allowed bool) {
+// tryFeatures sends the writes that the old version lacks to upgraded nodes. They are allowed only some seconds
+// after the last node was upgraded.
+func (u *upgrade) tryFeatures(allowed bool, nodes ...*testcluster.Process) {
 	u.Helper()
-	for commandVersion, args := range newFeatures {
+	for commandVersion, r := range newFeatures {
 		if commandVersion <= u.older.commandVersion {
 			continue
 		}
-		for _, node := range u.URLs() {
-			output, err := u.newer.command(append(args, "--addr", node)...).CombinedOutput()
-			wasPostponed := strings.Contains(string(output), "upgrade all nodes first")
-			if (allowed && err != nil) || (!allowed && !wasPostponed) {
-				u.Errorf("muster %s at %s: %v: %s", args, node, err, output)
-			}
+		for _, p := range nodes {
+			testutil.Eventually(u, time.Minute, func() error {
+				response, err := testcluster.Do(u.Context(), r.method, p.HTTP+r.path, r.body)
+				if err != nil {
+					return err
+				}
+				succeeded := response.Status < http.StatusMultipleChoices
+				wasPostponed := strings.Contains(string(response.Body), "upgrade all nodes first")
+				switch {
+				case succeeded && !allowed:
+					u.Fatalf("%s has accepted %v before all nodes were upgraded", p.Name, r)
+				case succeeded, wasPostponed && !allowed:
+					return nil
+				}
+				return fmt.Errorf("%v at %s: %d %s", r, p.Name, response.Status, response.Body)
+			})
 		}
 	}
 }
