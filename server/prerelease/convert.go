@@ -169,16 +169,21 @@ func newLoader(current *store.Loader) *loader { return &loader{Loader: current} 
 func (l *loader) Add(kind byte, key, value []byte) error {
 	const kindHistory, kindPolicy = 'X', 'P'
 	var removed codec.Hash
-	var t transition
-	if kind == kindHistory && codec.Decode(value, t.fields) == nil && t.Service != "" && t.ID != "" {
+	switch kind {
+	case kindHistory:
+		var t transition
+		err := codec.Decode(value, t.fields)
+		hasNames := t.Service != "" && t.ID != ""
+		if err != nil || !hasNames {
+			break // It has the current format, or is corrupted.
+		}
 		removed.AddBytes([]byte("#transition\x00"), key, value)
 		l.hashChange.RemoveAll(removed)
 		if record := t.convert(); record != nil {
 			l.history = l.history.Add(record)
 		}
 		return nil
-	}
-	if kind == kindPolicy {
+	case kindPolicy:
 		removed.AddBytes([]byte("#policy\x00"), value)
 		l.hashChange.RemoveAll(removed)
 		value = withoutRollout(value)
