@@ -272,6 +272,7 @@ func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 	q.sticky = stickyValue(selected.policy.Sticky, q.Header)
 	call, err := c.acquire(selected, &q, s.balancer.now())
 	call.policy = selected.policy
+	call.keyed = q.keyOrSticky() != ""
 	return call, err
 }
 

@@ -102,6 +102,7 @@ type Call struct {
 	connecting    time.Duration // how long the call has waited for its connection
 	stream        bool
 	pinned        bool
+	keyed         bool
 	onCanary      bool
 	lastResort    bool
 	holdsDialSlot bool // see [reachability.acquireDialSlot]
@@ -137,6 +138,11 @@ func (c *Call) Policy() *registry.Policy { return c.policy }
 //
 // It is for Muster's own use and may change in any release.
 func (c *Call) Pinned() bool { return c.pinned }
+
+// Keyed reports whether the call has a key that decides its version; see [Query.Key].
+//
+// It is for Muster's own use and may change in any release.
+func (c *Call) Keyed() bool { return c.keyed }
 
 // OnCanary reports whether the traffic split sent the call to the canary version of a rollout. It
 // returns false if the call reached the canary for another reason: no other version was available,

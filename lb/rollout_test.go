@@ -6,8 +6,10 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/lb"
@@ -26,6 +28,7 @@ func rolloutSnapshot(limit float64, ids ...string) registry.Snapshot {
 	for _, id := range ids {
 		s.Instances = append(s.Instances, instance(id, func(i *registry.Instance) {
 			i.Metadata = map[string]string{"version": id[:1]}
+			i.Port += int(id[0])
 			if id[len(id)-1] == '+' {
 				i.Weight *= 3
 			}
@@ -150,6 +153,57 @@ func TestOnCanary(t *testing.T) {
 			call.Done(lb.Outcome{})
 			if version := call.Instance().Version(); call.OnCanary() != (test.want && version == "c") {
 				t.Fatalf("%s: OnCanary is %t for version %s", name, call.OnCanary(), version)
+			}
+		}
+	}
+}
+
+// calledIDs returns the sorted IDs of the instances that get any of 200 calls.
+func calledIDs(t *testing.T, snapshot registry.Snapshot) []string {
+	return slices.Sorted(maps.Keys(countCalls(t, serviceWith(t, snapshot), 200)))
+}
+
+func TestNewestEntryOfAPortDecidesItsVersion(t *testing.T) {
+	for name, test := range map[string]struct {
+		incarnations [2]uint64 // of a2 and r1, which have the same port
+		rejected     registry.Status
+		want         []string
+	}{
+		"the rejected process is newer": {[2]uint64{1, 2}, registry.Healthy, []string{"a1"}},
+		"the accepted process is newer": {[2]uint64{2, 1}, registry.Healthy, []string{"a1", "a2"}},
+		"after a restore":               {[2]uint64{1, 1}, registry.Healthy, []string{"a1"}},
+		"the newer entry is unhealthy":  {[2]uint64{1, 2}, registry.Unhealthy, []string{"a1", "a2"}},
+	} {
+		s := rolloutSnapshot(0, "a1", "a2", "r1")
+		for n, incarnation := range test.incarnations {
+			s.Instances[n+1].Port, s.Instances[n+1].Incarnation = 9000, incarnation
+		}
+		s.Instances[2].Status = test.rejected
+		if got := calledIDs(t, s); !slices.Equal(got, test.want) {
+			t.Errorf("%s: the calls went to %q, want %q", name, got, test.want)
+		}
+	}
+}
+
+func TestInvalidVersionGetsCallsOnlyAsTheLastResort(t *testing.T) {
+	for _, version := range []string{"", strings.Repeat("x", 129), "\x00"} {
+		for _, test := range []struct {
+			others, want []string
+			duration     time.Duration
+		}{
+			{[]string{"a1"}, []string{"a1"}, time.Minute},
+			{[]string{"none"}, []string{"none"}, time.Minute},
+			{nil, []string{"invalid"}, time.Minute},
+			{[]string{"a1"}, []string{"a1", "invalid"}, 0},
+		} {
+			s := rolloutSnapshot(0, append(test.others, "invalid")...)
+			s.Policy.AutoRollout = new(registry.Duration(test.duration))
+			s.Instances[len(test.others)].Metadata["version"] = version
+			if s.Instances[0].ID == "none" {
+				s.Instances[0].Metadata = nil
+			}
+			if got := calledIDs(t, s); !slices.Equal(got, test.want) {
+				t.Errorf("version %.9q beside %q: the calls went to %q, want %q", version, test.others, got, test.want)
 			}
 		}
 	}

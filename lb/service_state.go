@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/lb/expired"
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -215,7 +216,7 @@ func (s *serviceState) refresh() {
 	instances := s.keeper.Apply(s.snapshot.Instances, func(id string) bool {
 		return s.endpoints[id] == nil || !s.endpoints[id].isReachable()
 	})
-	instances = s.snapshot.Policy.AccessRules().Callable(instances)
+	instances = eligible.ForCalls(s.snapshot.Policy, instances)
 	s.options.onInstances(s.name, instances, true)
 	s.setEndpoints(instances)
 	s.emptyErr = fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/rendezvous"
 	"github.com/musterhq/muster/registry"
 )
@@ -44,6 +45,8 @@ const unlistedGroup = "\x00rest"
 // groupByVersion groups healthy endpoints as the policy says. The caller must hold s.mu.
 func (s *serviceState) groupByVersion(key viewKey, endpoints []*endpoint) *selection {
 	selected := &selection{policy: s.snapshot.Policy}
+	instanceOf := func(e *endpoint) *registry.Instance { return e.instance.Load() }
+	endpoints = eligible.WithoutInvalidVersions(s.snapshot.Policy, endpoints, instanceOf)
 	split := s.snapshot.Policy.EffectiveSplit(instancesOf(endpoints))
 	if len(split) > 0 {
 		selected.groups = s.groupsWithShares(key, split, endpoints)

@@ -26,6 +26,7 @@ func versioned(t *testing.T, p registry.Policy, ids ...string) *registry.Registr
 	for _, id := range ids {
 		register(t, reg, id, func(i *registry.Instance) {
 			i.Metadata, i.Zone, i.Tags = map[string]string{"version": id[:1]}, id[:1], []string{id[:1]}
+			i.Port += int(id[0])
 		})
 	}
 	return reg

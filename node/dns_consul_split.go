@@ -3,6 +3,7 @@ package node
 import (
 	"iter"
 
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/versionrank"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
@@ -13,15 +14,15 @@ import (
 // maintenance while a version with a better rank has a healthy instance.
 func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	policy := s.Policy()
-	if policy == nil || len(policy.Split)+len(policy.Rollouts) == 0 {
+	if policy == nil || (len(policy.Split) == 0 && policy.RolloutDuration() == 0) {
 		return s.Instances()
 	}
-	best := versionrank.BestHealthy(policy, s.Instances())
+	rankOf, best := versionrank.Ranks(policy, s.Instances())
 	return func(yield func(*registry.Instance) bool) {
 		for i := range s.Instances() {
-			if own := versionrank.Of(policy, i.Version()); own > best && !i.Maintenance.Enabled {
+			if own := rankOf(i); own > best && !i.Maintenance.Enabled {
 				i = new(*i)
-				i.Maintenance = registry.Maintenance{Enabled: true, Reason: versionExclusionReason(policy, own)}
+				i.Maintenance = registry.Maintenance{Enabled: true, Reason: versionExclusionReason(policy, i, own)}
 			}
 			if !yield(i) {
 				return
@@ -30,8 +31,12 @@ func withoutSplit(s *catalog.Service) iter.Seq[*registry.Instance] {
 	}
 }
 
-func versionExclusionReason(policy *registry.Policy, rank versionrank.Rank) string {
+func versionExclusionReason(policy *registry.Policy, i *registry.Instance, rank versionrank.Rank) string {
 	switch {
+	case rank == versionrank.Stale:
+		return eligible.StaleReason
+	case eligible.VersionProblem(policy, i) != nil:
+		return "this version is empty, too long or not printable, so it cannot be rolled out"
 	case rank == versionrank.Capped:
 		return "this version is a canary in the first step of a rollout, so its traffic is capped; " +
 			"see 'muster rollout status'"

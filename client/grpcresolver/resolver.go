@@ -27,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/lb/expired"
 	"github.com/musterhq/muster/internal/lb/traffic"
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -263,7 +264,7 @@ func (r *serviceResolver) isUnreachable(id string) bool {
 // healthy returns the instances that can be called, or why there are none.
 // The caller must hold r.mu.
 func (r *serviceResolver) healthy() ([]registry.Instance, error) {
-	all := r.policy.AccessRules().Callable(r.keeper.Apply(r.instances, r.isUnreachable))
+	all := eligible.ForCalls(r.policy, r.keeper.Apply(r.instances, r.isUnreachable))
 	healthy := slices.DeleteFunc(slices.Clone(all), func(i registry.Instance) bool { return !i.Discoverable() })
 	switch {
 	case len(all) == 0:
@@ -271,7 +272,9 @@ func (r *serviceResolver) healthy() ([]registry.Instance, error) {
 	case len(healthy) == 0:
 		return nil, registry.NoHealthyInstances(r.service, len(all), &all[0])
 	}
-	return r.connectable(healthy)
+	// The balancer sees only the instances with a ready connection, so it can't apply this rule.
+	instanceOf := func(i registry.Instance) *registry.Instance { return &i }
+	return r.connectable(eligible.WithoutInvalidVersions(r.policy, healthy, instanceOf))
 }
 
 // resolverState is an attribute of gRPC's resolver state, for the balancer.

@@ -51,3 +51,17 @@ func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
 		c.wantValues(passing, "Service.ID", "new")
 	})
 }
+
+func TestStaleEntriesAndInvalidVersionsAreNotPassing(t *testing.T) {
+	withCluster(t, func(cl cluster) {
+		c := cl.from("10.0.0.1")
+		c.register(`{"Name": "web", "ID": "old", "Port": 1, "Meta": {"version": "1"}}`)
+		c.register(`{"Name": "web", "ID": "stale", "Port": 2, "Meta": {"version": "1"}}`)
+		c.put("policies/web", `{"auto_rollout": "1h"}`)
+		c.register(`{"Name": "web", "ID": "new", "Port": 2, "Meta": {"version": "2"}}`)
+		c.register(`{"Name": "web", "ID": "empty", "Port": 3, "Meta": {"version": ""}}`)
+		c.wantValues("health/service/web?passing", "Service.ID", "old")
+		c.want(200, "the same address and port", "GET", "health/service/web", "")
+		c.want(200, "this version is empty", "GET", "health/service/web", "")
+	})
+}

@@ -96,10 +96,8 @@ func bestRankedOriginals(v *view, name string) []*registry.Instance {
 		return nil
 	}
 	policy := v.services[name].policy
-	best := versionrank.BestHealthy(policy, slices.Values(instances))
-	return slices.DeleteFunc(instances, func(i *registry.Instance) bool {
-		return versionrank.Of(policy, i.Version()) > best
-	})
+	rankOf, best := versionrank.Ranks(policy, slices.Values(instances))
+	return slices.DeleteFunc(instances, func(i *registry.Instance) bool { return rankOf(i) > best })
 }
 
 // existingCopies returns the healthy copies of a service that belong to this sync.

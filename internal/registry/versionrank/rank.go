@@ -10,6 +10,7 @@ package versionrank
 import (
 	"iter"
 
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -21,30 +22,35 @@ const (
 	Preferred Rank = iota
 	Capped         // the canary in the first step of its rollout
 	Excluded       // rejected, or at 0 in a manual split
+	Stale          // see [eligible.Stale]
 )
 
-// Of returns the rank of a version. The policy may be nil.
-func Of(policy *registry.Policy, version string) Rank {
-	switch {
-	case policy == nil:
-		return Preferred
-	case policy.Rollouts.IsRejected(version), policy.Split.Share(version) == 0:
-		return Excluded
-	case policy.Rollouts.IsCanary(version) && policy.Rollouts.Running().Cap > 0:
-		return Capped
-	default:
-		return Preferred
-	}
-}
-
-// BestHealthy returns the best rank of the instances that are healthy and not in maintenance, or
-// the worst rank if there are none.
-func BestHealthy(policy *registry.Policy, instances iter.Seq[*registry.Instance]) Rank {
-	best := Excluded
-	for i := range instances {
-		if i.Discoverable() {
-			best = min(best, Of(policy, i.Version()))
+// Ranks ranks all instances of a service. It returns the function that gives the rank of one of
+// them, and the best rank of those that are healthy and not in maintenance, or [Excluded] if there
+// are none. The policy may be nil.
+func Ranks(
+	policy *registry.Policy, instances iter.Seq[*registry.Instance],
+) (of func(*registry.Instance) Rank, best Rank) {
+	isStale := eligible.Stale(policy, instances)
+	of = func(i *registry.Instance) Rank {
+		switch {
+		case policy == nil:
+			return Preferred
+		case isStale(i):
+			return Stale
+		case eligible.IsRejected(policy, i), policy.Split.Share(i.Version()) == 0:
+			return Excluded
+		case policy.Rollouts.IsCanary(i.Version()) && policy.Rollouts.Running().Cap > 0:
+			return Capped
+		default:
+			return Preferred
 		}
 	}
-	return best
+	best = Excluded
+	for i := range instances {
+		if i.Discoverable() {
+			best = min(best, of(i))
+		}
+	}
+	return of, best
 }
