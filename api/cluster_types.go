@@ -231,7 +231,7 @@ type RestoreResponse struct {
 	Instances int    `json:"instances"`
 	Services  int    `json:"services"`
 
-	// RolloutsDisabled has the services that had automatic rollouts in the snapshot. A restore disables
-	// them, because the snapshot does not know which versions are good now.
+	// RolloutsDisabled has the services that had automatic rollouts in the snapshot, and have none
+	// now. A restore disables them only while the cluster has a node of version 0.1.
 	RolloutsDisabled []string `json:"rollouts_disabled,omitempty"`
 }

@@ -56,7 +56,7 @@ type Summary struct {
 	Bytes     int64                    `json:"bytes"`
 	SHA256    Checksum                 `json:"sha256"` // of all bytes
 
-	// AutoRollouts has the sorted services with automatic rollouts, which a restore disables.
+	// AutoRollouts has the sorted services with automatic rollouts.
 	AutoRollouts []string `json:"auto_rollouts,omitempty"`
 }
 

@@ -187,11 +187,11 @@ func BenchmarkRestoreCommit(b *testing.B) {
 	for i, s := range steps[:len(steps)-1] {
 		mustApply(b, m, stepEntry(uint64(i+1), s))
 	}
-	staged := m.current.Load()
-	entry := &logEntry{index: uint64(len(steps)), term: 1}
+	staged := m.newTxn()
+	staged.entry = &logEntry{index: uint64(len(steps)), term: 1}
 	b.ReportAllocs()
 	for b.Loop() {
-		restored, err := readStaged(staged, entry, steps[len(steps)-1].data)
+		restored, err := readStaged(staged, steps[len(steps)-1].data)
 		if err != nil || restored.Registry.Len() != n {
 			b.Fatal(err)
 		}

@@ -13,10 +13,22 @@ import (
 )
 
 // CommandVersion is the newest version of commands that this binary can apply. A change that older
-// binaries must not ignore needs a new version, which [Command.MinVersion] returns for the commands
-// that contain the change. The leader refuses such commands until all nodes support the version. So
-// a cluster can be upgraded node by node.
-const CommandVersion = 1
+// binaries must not ignore needs a new version. There are two kinds of such changes, and both let a
+// cluster be upgraded node by node:
+//
+//   - A new command or field makes [Command.MinVersion] return the version. The leader refuses the
+//     command until all nodes support that version.
+//   - A new rule for an existing command applies only if [txn.follows] the version. The leader gives
+//     each log entry the highest version that all nodes support, so the command keeps its old result
+//     until then, and in old entries.
+//
+// Each version has added the following:
+//
+//   - 1: Muster 0.1.
+//   - 2: A restore keeps automatic rollouts and their verdicts. Rollouts can't be disabled while a
+//     rejected version runs, and do not count stale entries and invalid versions as their baseline.
+//     [DecideRollout] can restore the cap and forget a canary, and has more reasons.
+const CommandVersion = 2
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a
 // [HostMaintenanceChange], a record for the history, a step of a restore, or a change of a rollout

@@ -47,7 +47,7 @@ func (e *logEntry) header(c *codec.Coder) {
 	codec.String(c, 2, "leader", &e.leader)
 }
 
-// EncodeEntry returns a log entry with commands. The version is the highest that one of them needs.
+// EncodeEntry returns a log entry with commands. The version is the highest that all nodes support.
 func (*Machine) EncodeEntry(version int, leader string, commands [][]byte) []byte {
 	e := logEntry{version: version, proposedAt: time.Now().UnixNano(), leader: leader}
 	return e.encode(commands)

@@ -239,6 +239,10 @@ func (t *txn) apply(e *logEntry) []any {
 	return responses
 }
 
+// follows reports whether the rules of a command version apply. They do from the first entry with
+// that version on, which only a cluster whose nodes all know the rules can write.
+func (t *txn) follows(version int) bool { return t.state.Commands >= version }
+
 // revision returns the index and the time of the entry that is being applied.
 func (t *txn) revision() registry.Revision {
 	return registry.Revision{Index: t.entry.index, Time: registry.TimeOf(t.entry.time())}

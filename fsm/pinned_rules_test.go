@@ -37,6 +37,7 @@ func TestFixedLogsHaveTheHashesOfTheFirstRelease(t *testing.T) {
 		{"retained maintenances", fillMaintenances, "2055495acad5fe59", "f935b52bf2d60beb"},
 		{"limits of one instance", exceedInstanceLimits, "95760adc1f01aed5", "a438170c2e572fec"},
 		{"stopped versions", replaceVersions, "4bd7f081587d447e", "3b89c4d791e50555"},
+		{"rules that version 2 changed", useRulesOfVersion1, "7cdf6e30b96fafc1", "18ffcb7a3cec19eb"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
@@ -203,6 +204,35 @@ func replaceVersions(l *fixedLog) {
 	if kept := len(l.machine.State().Registry.Policy("s").Rollouts); kept >= count {
 		l.Errorf("%d rollouts are kept, want that some are evicted", kept)
 	}
+}
+
+func useRulesOfVersion1(l *fixedLog) {
+	setDuration := func(service string, d registry.Duration) {
+		l.apply(PolicyChange{Policy: registry.Policy{Service: service, AutoRollout: &d}})
+	}
+	atPort := func(id, version string, port int) operation.Register {
+		op := fixedRegister("invalid", id, version)
+		op.Instance.Port = port
+		return op
+	}
+	setDuration("invalid", 60e9)
+	l.write(atPort("a", "", 1))
+	l.write(atPort("b", strings.Repeat("x", 129), 2))
+	l.write(atPort("c", "2", 3))                               // It has a baseline.
+	l.write(operation.Deregister{Service: "invalid", ID: "a"}) // This lifts the cap.
+
+	setDuration("stale", 60e9)
+	l.write(fixedRegister("stale", "a", "1"))
+	l.write(fixedRegister("stale", "b", "2")) // It has a baseline, although that is at the same port.
+	l.apply(RolloutChange{Service: "stale", Version: "2", Action: api.RolloutAbort})
+	for _, step := range stepsOf("r", backupOf(l, l.machine), 1<<16) {
+		l.apply(step)
+	}
+
+	setDuration("stale", 60e9)
+	l.write(fixedRegister("stale", "c", "3")) // The grace period of the restore does not accept it.
+	l.apply(RolloutChange{Service: "stale", Version: "3", Action: api.RolloutAbort})
+	setDuration("stale", 0)
 }
 
 func fillIncidents(l *fixedLog) {

@@ -96,7 +96,7 @@ func (p PolicyChange) next(t *txn, old *registry.Policy, at registry.Revision) *
 	}
 	stored := at.SetPolicy(old, next)
 	if stored.RolloutDuration() > 0 && old.RolloutDuration() == 0 {
-		stored.Rollouts = acceptRunning(t.registry.Versions(next.Service), at)
+		stored.Rollouts = acceptRunning(nil, t.versions(next.Service).Running(), at)
 	}
 	return stored
 }
@@ -132,6 +132,11 @@ func (p PolicyChange) replace(t *txn, old, next *registry.Policy) error {
 	}
 	if err := t.checkSplit(old, next); err != nil {
 		return err
+	}
+	if disables := old.RolloutDuration() > 0 && next.RolloutDuration() == 0; disables && t.follows(2) {
+		if err := t.rolloutsOf(old.Service, p.By).checkDisable(); err != nil {
+			return err
+		}
 	}
 
 	if err := t.registry.SetPolicy(t.entry.index, p.Policy.Service, next); err != nil {

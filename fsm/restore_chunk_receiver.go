@@ -42,15 +42,9 @@ func (s *restoreStep) fields(c *codec.Coder) {
 
 func (restoreStep) Keys() []string { return nil }
 
-// MinVersion returns the newest version, because a snapshot may contain all that this binary can
-// store. The steps that only end a restore need version 1, so that a restore from before an upgrade
-// can end during the upgrade.
-func (s restoreStep) MinVersion() int {
-	if s.kind == stepAbort || s.kind == stepSettle {
-		return 1
-	}
-	return CommandVersion
-}
+// MinVersion returns 1, because no later version has added to what a backup contains. A version
+// that does must return its number here for the backups that use the addition.
+func (restoreStep) MinVersion() int { return 1 }
 
 // Idempotent returns false: a retried step has no effect, but it fails if another restore has
 // begun. [Restore] retries steps itself, so that it knows when the outcome is unknown.

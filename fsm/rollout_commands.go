@@ -116,16 +116,26 @@ type DecideRollout struct {
 	// service.
 	ID uint64
 
-	// State is the verdict, or [registry.RolloutRunning] to end the first step.
+	// State is the verdict. [registry.RolloutRunning] only changes the cap, and an empty state
+	// forgets the canary.
 	State  registry.RolloutState
-	Reason registry.RolloutReason // only with a verdict
+	Reason registry.RolloutReason // why the rollout ends
+	Capped bool                   // whether a rollout that goes on has [FirstStepCap], or no cap
 }
 
 // Keys returns none, like [PolicyChange.Keys].
 func (DecideRollout) Keys() []string { return nil }
 
 // MinVersion implements [Command].
-func (DecideRollout) MinVersion() int { return 1 }
+func (d DecideRollout) MinVersion() int {
+	newReasons := []registry.RolloutReasonCode{
+		registry.RolloutReasonNoIdentity, registry.RolloutReasonNoCalls, registry.RolloutReasonStopped,
+	}
+	if d.Capped || slices.Contains(newReasons, d.Reason.Code) {
+		return 2
+	}
+	return 1
+}
 
 // Idempotent returns false: after an unknown outcome, the leader looks at the state again.
 func (DecideRollout) Idempotent() bool { return false }
@@ -133,6 +143,7 @@ func (DecideRollout) Idempotent() bool { return false }
 // Validate implements [Command].
 func (d DecideRollout) Validate() error {
 	switch {
+	case d.State == "" && d.Reason.Code == registry.RolloutReasonStopped:
 	case !slices.Contains(registry.RolloutStates(), d.State):
 		return &registry.InvalidError{Field: "state", Reason: "unknown rollout state"}
 	case d.State == registry.RolloutRunning:
@@ -151,6 +162,7 @@ func (d *DecideRollout) fields(c *codec.Coder) {
 	codec.Number(c, 2, "id", &d.ID)
 	codec.String(c, 3, "state", &d.State)
 	codec.RolloutReason(c, 4, "reason", &d.Reason)
+	codec.Bool(c, 5, "capped", &d.Capped)
 }
 
 func decodeDecideRollout(b []byte) (Command, error) {
@@ -165,8 +177,12 @@ func (d DecideRollout) apply(t *txn) (Result, error) {
 	case canary == nil || canary.ID != d.ID:
 		return Result{}, fmt.Errorf("%w: this rollout of %q has already ended",
 			registry.ErrPreconditionFailed, d.Service)
+	case d.State == registry.RolloutRunning && d.Capped:
+		s.setCap(FirstStepCap)
 	case d.State == registry.RolloutRunning:
-		s.endFirstStep()
+		s.setCap(0)
+	case d.State == "":
+		s.forget(canary.Version, d.Reason)
 	default:
 		s.end(canary.Version, d.State, d.Reason)
 	}

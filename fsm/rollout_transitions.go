@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
@@ -34,23 +35,40 @@ func (t *txn) updateRollouts(c operation.Change, by codec.Client) {
 		return
 	}
 	servesBaseline := func(i *registry.Instance) bool {
-		return i != nil && i.Discoverable() && s.rollouts().InBaseline(i.Version())
+		if i == nil || !i.Discoverable() {
+			return false
+		}
+		return s.rollouts().InBaseline(i.Version()) && eligible.VersionProblem(t.countingPolicy(s.name), i) == nil
 	}
 	if servesBaseline(c.Old) && !servesBaseline(c.New) {
 		// The baseline is shrinking, usually because a deploy tool replaces it without waiting for
 		// the verdict. Keeping the canary's cap would overload the remaining baseline instances.
-		s.endFirstStep()
+		// The leader restores the cap if the canary seems broken.
+		s.setCap(0)
 	}
-	if c.New != nil && c.New.Discoverable() && s.isNew(c.New.Version()) {
-		s.start(strings.Clone(c.New.Version()))
+	if c.New != nil && c.New.Discoverable() && isNew(s.rollouts(), c.New.Version()) {
+		s.start(strings.Clone(c.New.Version()), s.reasonToSkip())
 	}
 }
 
-// acceptRunning returns the initial rollouts of a service whose automatic rollouts are being
-// enabled. The versions that already run are accepted without a comparison, and form the baseline.
-func acceptRunning(versions catalog.Versions, at registry.Revision) (rollouts registry.Rollouts) {
-	for _, version := range versions.Running() {
-		if registry.ValidateVersion(version) == nil && len(rollouts) < maxRollouts {
+// countingPolicy returns the policy by which the instances of a service are counted; see
+// [catalog.Versions]. Command version 1 counts them regardless of the policy.
+func (t *txn) countingPolicy(service string) *registry.Policy {
+	if !t.follows(2) {
+		return nil
+	}
+	return t.registry.Policy(service)
+}
+
+func (t *txn) versions(service string) catalog.Versions {
+	return t.registry.Versions(service, t.countingPolicy(service))
+}
+
+// acceptRunning adds to the rollouts of a service whose automatic rollouts are being enabled. The
+// versions that already run and have no record are accepted without a comparison.
+func acceptRunning(rollouts registry.Rollouts, running []string, at registry.Revision) registry.Rollouts {
+	for _, version := range running {
+		if isNew(rollouts, version) && len(rollouts) < maxRollouts {
 			r := newRollout(strings.Clone(version), at)
 			why := registry.RolloutReason{Code: registry.RolloutReasonAlreadyRunning}
 			setVerdict(&r, registry.RolloutSkipped, why, at)
@@ -58,6 +76,10 @@ func acceptRunning(versions catalog.Versions, at registry.Revision) (rollouts re
 		}
 	}
 	return rollouts
+}
+
+func isNew(rollouts registry.Rollouts, version string) bool {
+	return rollouts.Find(version) == nil && registry.ValidateVersion(version) == nil
 }
 
 func newRollout(version string, at registry.Revision) registry.Rollout {
@@ -91,14 +113,11 @@ func (t *txn) rolloutsOf(service string, by codec.Client) serviceRollouts {
 
 func (s serviceRollouts) policy() *registry.Policy    { return s.txn.registry.Policy(s.name) }
 func (s serviceRollouts) rollouts() registry.Rollouts { return s.policy().RolloutRecords() }
-func (s serviceRollouts) versions() catalog.Versions  { return s.txn.registry.Versions(s.name) }
+func (s serviceRollouts) versions() catalog.Versions  { return s.txn.versions(s.name) }
 
-func (s serviceRollouts) isNew(version string) bool {
-	return s.rollouts().Find(version) == nil && registry.ValidateVersion(version) == nil
-}
-
-// start begins the rollout of a new version that has a healthy instance.
-func (s serviceRollouts) start(version string) {
+// start begins the rollout of a new version that has a healthy instance. It accepts the version at
+// once if there is a reason to skip the rollout.
+func (s serviceRollouts) start(version string, skip registry.RolloutReasonCode) {
 	versions := s.versions()
 	if canary := s.rollouts().Running(); canary != nil {
 		s.supersede(canary, version, versions)
@@ -106,11 +125,32 @@ func (s serviceRollouts) start(version string) {
 
 	at := s.txn.revision()
 	r := newRollout(version, at)
-	if versions.Baseline(s.rollouts()).Running == 0 {
-		setVerdict(&r, registry.RolloutSkipped, registry.RolloutReason{Code: registry.RolloutReasonNoBaseline}, at)
+	if skip == "" && versions.Baseline(s.rollouts()).Running == 0 && !s.isRestoring() {
+		skip = registry.RolloutReasonNoBaseline
+	}
+	if skip != "" {
+		setVerdict(&r, registry.RolloutSkipped, registry.RolloutReason{Code: skip}, at)
 	}
 	s.save(append(withRoomForOneMore(s.rollouts(), versions), r))
 	s.record(r)
+}
+
+// isRestoring reports whether a restore is in its grace period. The registry then has the instances
+// of the backup, and those that really run are still registering again.
+func (s serviceRollouts) isRestoring() bool {
+	return s.txn.state.Restore().LastResult().Recent && s.txn.follows(2)
+}
+
+// reasonToSkip returns a reason if a version that appears now has probably been serving since
+// before a restore. That can't be the case if the service has kept records from before the restore,
+// because the version would be among them.
+func (s serviceRollouts) reasonToSkip() registry.RolloutReasonCode {
+	restoredAt := s.txn.state.Restore().LastResult().Index
+	predatesRestore := func(r registry.Rollout) bool { return r.ID < restoredAt }
+	if s.isRestoring() && !slices.ContainsFunc(s.rollouts(), predatesRestore) {
+		return registry.RolloutReasonAlreadyRunning
+	}
+	return ""
 }
 
 // supersede ends the running rollout because a newer version has appeared. The canary is rejected,
@@ -138,11 +178,11 @@ func withRoomForOneMore(rollouts registry.Rollouts, versions catalog.Versions) (
 	return kept[max(len(kept)+1-maxRollouts, 0):]
 }
 
-// endFirstStep removes the cap from the canary's share, if there is one.
-func (s serviceRollouts) endFirstStep() {
-	if canary := s.rollouts().Running(); canary != nil && canary.Cap > 0 {
+// setCap limits the share of the canary, if there is one. A percentage of 0 removes the limit.
+func (s serviceRollouts) setCap(percent float64) {
+	if canary := s.rollouts().Running(); canary != nil && canary.Cap != percent {
 		next := slices.Clone(s.rollouts())
-		next.Running().Cap = 0
+		next.Running().Cap = percent
 		s.save(next)
 	}
 }
@@ -167,7 +207,7 @@ func (s serviceRollouts) abort(version string) error {
 			fault.ErrConflict, s.name, version)
 	}
 	if isServing && s.rollouts().InBaseline(version) {
-		s.endFirstStep() // The baseline shrinks; see [txn.updateRollouts].
+		s.setCap(0) // The baseline shrinks; see [txn.updateRollouts].
 	}
 	s.end(version, registry.RolloutRolledBack, registry.RolloutReason{Code: registry.RolloutReasonAborted})
 	return nil
@@ -185,11 +225,31 @@ func (s serviceRollouts) retry(version string) error {
 			"wait for that rollout to finish, or abort it first",
 			fault.ErrConflict, version, s.name, canary.Version)
 	}
-	isRetried := func(r registry.Rollout) bool { return r.Version == version }
-	s.save(slices.DeleteFunc(slices.Clone(s.rollouts()), isRetried))
-	s.record(registry.Rollout{Version: version}) // The history records an empty state as a retry.
+	s.forget(version, registry.RolloutReason{})
+	return nil
+}
+
+// forget deletes the record of a version. Its rollout starts again as soon as it has a healthy
+// instance, which can be now.
+func (s serviceRollouts) forget(version string, why registry.RolloutReason) {
+	startsNow := s.versions()[version].Healthy > 0
+	isForgotten := func(r registry.Rollout) bool { return r.Version == version }
+	s.save(slices.DeleteFunc(slices.Clone(s.rollouts()), isForgotten))
+	s.record(registry.Rollout{Version: version, Reason: why}) // The history records an empty state as a retry.
 	if startsNow {
-		s.start(version)
+		s.start(version, "")
+	}
+}
+
+// checkDisable returns an error if disabling the automatic rollouts, which forgets all verdicts,
+// would give traffic to a rejected version.
+func (s serviceRollouts) checkDisable() error {
+	for _, version := range s.versions().Running() {
+		if s.rollouts().IsRejected(version) {
+			return fmt.Errorf("%w: cannot disable automatic rollouts for %s while the rejected version %s is running; "+
+				"stop its instances, or accept it with 'muster rollout promote %[2]s %[3]s'",
+				fault.ErrConflict, s.name, version)
+		}
 	}
 	return nil
 }

@@ -35,7 +35,7 @@ func (t *txn) checkSplitKeepsTraffic(old, next *registry.Policy) error {
 	if old != nil {
 		before = old.Split
 	}
-	running := t.registry.Versions(next.Service).Running()
+	running := t.versions(next.Service).Running()
 	firstWithShare := func(split registry.Split) int {
 		return slices.IndexFunc(running, func(version string) bool { return split.Share(version) > 0 })
 	}

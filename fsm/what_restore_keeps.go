@@ -16,7 +16,7 @@ import (
 
 // commit replaces the state with the staged snapshot. After an error it has changed nothing.
 func (s restoreStep) commit(t *txn) error {
-	backup, err := readStaged(&t.state, t.entry, s.data)
+	backup, err := readStaged(t, s.data)
 	if err != nil {
 		return err
 	}
@@ -42,7 +42,8 @@ func (s restoreStep) commit(t *txn) error {
 //
 // It validates the records like [Inspect], because another node can stage any bytes. So a change of
 // the rules for a stored record needs a new command version.
-func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, error) {
+func readStaged(t *txn, checksum []byte) (store.State, error) {
+	state, e := &t.state, t.entry
 	sum := sha256.New()
 	var readers []io.Reader
 	for _, chunk := range state.Restore().Chunks() {
@@ -59,7 +60,9 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 	txn.FinishRestore(e.index)
 	txn.SetTime(e.time())
 	loader := state.Loader()
+	rollouts := newRolloutRestore(state.Registry, t.revision())
 	loader.Registry.Visit = func(i *registry.Instance) {
+		rollouts.addInstance(i)
 		resetRestoredInstance(i, e.index)
 		txn.Restore(i)
 	}
@@ -75,11 +78,16 @@ func readStaged(state *store.State, e *logEntry, checksum []byte) (store.State, 
 
 	for p := range backup.Registry.Policies() {
 		p.ModifyIndex = e.index
-		// A restore disables automatic rollouts. The verdicts in the backup are outdated, so they
-		// could reject a version that is now in production, or treat it as a new canary.
-		p.AutoRollout = nil
-		p.Rollouts = nil
+		if !t.follows(2) { // In command version 1, a restore disables automatic rollouts.
+			p.AutoRollout = nil
+		}
+		p.Rollouts = rollouts.ofBackup(p)
 		if err := txn.SetPolicy(e.index, p.Service, p); err != nil {
+			return backup, err
+		}
+	}
+	if t.follows(2) {
+		if err := rollouts.keepLive(txn); err != nil {
 			return backup, err
 		}
 	}
@@ -128,14 +136,18 @@ func keepEnforcedRules(present *catalog.State, restored *catalog.Txn, index uint
 		if !p.Access.Enforced() {
 			continue
 		}
-		empty := &registry.Policy{Service: p.Service, ModifyIndex: index}
-		next := cmp.Or(restored.Policy(p.Service), empty).Clone()
+		next := copyOfPolicy(restored, p.Service, index)
 		next.Access = p.Access
 		if err := restored.SetPolicy(index, p.Service, next); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// copyOfPolicy returns a copy of a restored policy, or an empty one if the backup has none.
+func copyOfPolicy(restored *catalog.Txn, service string, index uint64) *registry.Policy {
+	return cmp.Or(restored.Policy(service), &registry.Policy{Service: service, ModifyIndex: index}).Clone()
 }
 
 // TokenChoice is what an operator wants a restore to do with tokens.

@@ -1,7 +1,6 @@
 package http
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -20,7 +19,7 @@ const (
 // startVersion registers a healthy instance with the ID "v" and the version.
 func (f *fixture) startVersion(service, version string) {
 	i := registry.Instance{
-		Service: service, ID: "v" + version, Address: "127.0.0.9", Port: 80,
+		Service: service, ID: "v" + version, Address: "127.0.0.9", Port: 80 + int(version[0]),
 		Metadata: map[string]string{"version": version},
 	}
 	f.apply(operation.Register{Instance: i.Normalize()})
@@ -127,18 +126,6 @@ func TestPolicyThatWasReadDuringARolloutCanBeWrittenAfterIt(t *testing.T) {
 	f.wantRollout("", "2", registry.RolloutRolledBack)
 }
 
-func TestRestoreNamesTheServicesWhoseRolloutsItDisables(t *testing.T) {
-	f := newFixture(t)
-	f.startRollout("payments")
-	f.setPolicy("orders")
-	backup := f.get(api.PathSnapshot).wantStatus(200).Body.String()
-	r := decode[api.RestoreResponse](f.call("PUT", api.PathSnapshot, backup).wantStatus(200))
-	if !slices.Equal(r.RolloutsDisabled, []string{"payments"}) {
-		t.Errorf("got %q, want only payments", r.RolloutsDisabled)
-	}
-	f.get(paymentsRollout).wantProblem(api.CodePolicyNotFound)
-}
-
 func TestServiceMetricsShowTheLatestRollout(t *testing.T) {
 	f := newFixture(t)
 	want := func(sample string) {
@@ -150,6 +137,7 @@ func TestServiceMetricsShowTheLatestRollout(t *testing.T) {
 	want(`state="running",version="2"} 0.05`)
 	f.call("POST", paymentsRollout+"/abort", version2).wantStatus(200)
 	want(`state="rolled_back",version="2"} 0`)
+	f.call("DELETE", api.PathInstance("payments", "v2"), "").wantStatus(200)
 	f.call("PUT", api.PathPolicy("payments"), `{"auto_rollout": "0s"}`).wantStatus(200)
 	f.wantServiceMetrics("rollout", nil)
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -95,11 +96,14 @@ func (n *Node) Restore(
 		log.WarnContext(ctx, "failed to restore snapshot", "error", err)
 		return api.RestoreResponse{}, err
 	}
+	n.awaitOwnWrite(ctx, restored.Index)
+	state := n.state()
+	isEnabled := func(service string) bool { return state.Policy(service).RolloutDuration() > 0 }
 	return api.RestoreResponse{
 		Index:            restored.Index,
 		Instances:        summary.Instances,
 		Services:         services,
-		RolloutsDisabled: summary.AutoRollouts,
+		RolloutsDisabled: slices.DeleteFunc(summary.AutoRollouts, isEnabled),
 	}, nil
 }
 

@@ -123,9 +123,10 @@ func (rs Rollouts) IsRejected(version string) bool {
 	return r != nil && r.State == RolloutRolledBack
 }
 
-// InBaseline reports whether version has been accepted into the baseline. A version that is empty
-// or invalid (see [ValidateVersion]) cannot be rolled out, so it always counts as part of the
-// baseline.
+// InBaseline reports whether version has been accepted into the baseline. It also returns true for
+// a version that cannot be rolled out (see [ValidateVersion]), such as the empty one of an instance
+// that has no version. However, Muster treats an instance as rejected if its metadata contains such
+// a version.
 func (rs Rollouts) InBaseline(version string) bool {
 	if r := rs.Find(version); r != nil {
 		return r.State.Accepted()

@@ -48,7 +48,7 @@ const (
 // These codes explain why a rollout ended as [RolloutSkipped].
 const (
 	// RolloutReasonAlreadyRunning means that the version was already running when automatic
-	// rollouts were enabled.
+	// rollouts were enabled, either by an operator or by the restore of a backup.
 	RolloutReasonAlreadyRunning RolloutReasonCode = "already_running"
 
 	// RolloutReasonNoBaseline means that no baseline instance was registered.
@@ -59,11 +59,12 @@ const (
 	RolloutReasonBaselineUnhealthy RolloutReasonCode = "baseline_unhealthy"
 
 	// RolloutReasonBaselineFailing means that most calls to the baseline were failing, and that the
-	// outage lasted at least [RolloutGracePeriod].
+	// outage lasted at least [RolloutGracePeriod]. It can also mean that the baseline received none
+	// of the calls that its share should have given it.
 	RolloutReasonBaselineFailing RolloutReasonCode = "baseline_failing"
 
-	// RolloutReasonNoTraffic means that there was not enough traffic to compare the canary with the
-	// baseline. Either the canary served no successful calls, or the baseline received no calls.
+	// RolloutReasonNoTraffic means that the service was idle for the duration of the rollout, so the
+	// canary could not be compared with the baseline.
 	RolloutReasonNoTraffic RolloutReasonCode = "no_traffic"
 )
 
@@ -93,8 +94,16 @@ const (
 	RolloutReasonCrashes RolloutReasonCode = "crashes"
 
 	// RolloutReasonUnhealthy means that the canary had no healthy instances for at least
-	// [RolloutGracePeriod].
+	// [RolloutGracePeriod], because they had crashed or were failing their health checks.
 	RolloutReasonUnhealthy RolloutReasonCode = "unhealthy"
+
+	// RolloutReasonNoIdentity means that callers had to skip the canary for at least
+	// [RolloutGracePeriod], because it lacked the mTLS that the service's access rules require.
+	RolloutReasonNoIdentity RolloutReasonCode = "no_identity"
+
+	// RolloutReasonNoCalls means that the canary received none of the calls that its share should
+	// have given it.
+	RolloutReasonNoCalls RolloutReasonCode = "no_calls"
 
 	// RolloutReasonAborted means that an operator aborted the rollout. The history records who did
 	// so.
@@ -113,6 +122,10 @@ const (
 //     as running unless its lease has expired.
 const RolloutReasonSuperseded RolloutReasonCode = "superseded"
 
+// RolloutReasonStopped means that the rollout ended without a verdict, because all instances of the
+// canary were stopped. The version is new again, so this code appears only in the history.
+const RolloutReasonStopped RolloutReasonCode = "stopped"
+
 // RolloutReasonCodes returns a new slice containing all reason codes.
 func RolloutReasonCodes() []RolloutReasonCode {
 	return []RolloutReasonCode{
@@ -121,6 +134,6 @@ func RolloutReasonCodes() []RolloutReasonCode {
 		RolloutReasonBaselineFailing, RolloutReasonNoTraffic,
 		RolloutReasonFailures, RolloutReasonClientErrors, RolloutReasonMostFailed, RolloutReasonSlowMedian,
 		RolloutReasonSlowP90, RolloutReasonCrashes, RolloutReasonUnhealthy, RolloutReasonAborted,
-		RolloutReasonSuperseded,
+		RolloutReasonSuperseded, RolloutReasonNoIdentity, RolloutReasonNoCalls, RolloutReasonStopped,
 	}
 }

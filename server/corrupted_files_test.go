@@ -346,7 +346,7 @@ func TestStartWithCheckpointOfNewerFormat(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		header = replaceText(`"min_reader":1`, `"min_reader":99`)(header)
+		header = replaceText(`"min_reader":2`, `"min_reader":99`)(header)
 		return meta.Put([]byte("header"), codec.AppendChecksummed(nil, header))
 	})
 	if err := errors.Join(err, db.Close()); err != nil {

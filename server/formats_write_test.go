@@ -210,7 +210,7 @@ func (n *testNode) changeRollouts(service string) {
 	}
 	register := func(version string) {
 		n.request(201, "PUT /v1/services/"+service+"/instances/"+version,
-			`{"address": "127.0.0.22", "port": 1, "metadata": {"version": "`+version+`"}}`)
+			`{"address": "127.0.0.22", "port": `+version+`, "metadata": {"version": "`+version+`"}}`)
 	}
 	register("1")
 	n.request(200, "PUT /v1/policies/"+service, `{"auto_rollout": "10h"}`)
@@ -218,7 +218,11 @@ func (n *testNode) changeRollouts(service string) {
 	change(409, "abort", "1")
 	register("2")
 	change(200, "abort", "2")
+	n.request(409, "PUT /v1/policies/"+service, `{"auto_rollout": "0s"}`, "Idempotency-Key", "disable-"+service)
 	change(200, "retry", "2")
+	n.decide(service, fsm.DecideRollout{State: registry.RolloutRunning})
+	n.decide(service, fsm.DecideRollout{State: registry.RolloutRunning, Capped: true})
+	n.decide(service, fsm.DecideRollout{Reason: registry.RolloutReason{Code: registry.RolloutReasonStopped}})
 	n.promote(service)
 	register("3")
 	register("4")
@@ -231,13 +235,15 @@ func (n *testNode) promote(service string) {
 	figures := registry.RolloutStats{
 		Calls: 1, Successful: 2, Failed: 3, Stalled: 4, ClientErrors: 5, Crashes: 6, Median: 7, P90: 8,
 	}
-	_, err := RaftLog{n.member}.Propose(n.t.Context(), fsm.DecideRollout{
-		Service: service,
-		ID:      n.machine.State().Registry.Policy(service).Rollouts.Running().ID,
-		State:   registry.RolloutPromoted,
-		Reason:  registry.RolloutReason{Code: registry.RolloutReasonPassed, Canary: figures, Baseline: figures},
+	n.decide(service, fsm.DecideRollout{
+		State:  registry.RolloutPromoted,
+		Reason: registry.RolloutReason{Code: registry.RolloutReasonPassed, Canary: figures, Baseline: figures},
 	})
-	if err != nil {
+}
+
+func (n *testNode) decide(service string, d fsm.DecideRollout) {
+	d.Service, d.ID = service, n.machine.State().Registry.Policy(service).Rollouts.Running().ID
+	if _, err := (RaftLog{n.member}).Propose(n.t.Context(), d); err != nil {
 		n.t.Fatal(err)
 	}
 }

@@ -40,9 +40,9 @@ type CommandCodec interface {
 	// [EncodedCommand.Keys] and [EncodedCommand.Version].
 	CheckCommand(data []byte) (keys []string, version int, err error)
 
-	// EncodeEntry returns a log entry with the commands. The parameter version is their highest
-	// [EncodedCommand.Version]. The state machine responds to the entry with an []any, which has a
-	// result or an error for each command.
+	// EncodeEntry returns a log entry with the commands. The parameter version is the highest that
+	// all nodes support, and selects the rules of the state machine. The state machine responds to
+	// the entry with an []any, which has a result or an error for each command.
 	EncodeEntry(version int, leader string, commands [][]byte) []byte
 
 	// EncodeResult and DecodeResult carry a result to the node that has sent the command.
@@ -87,13 +87,14 @@ func (n *Node) ProposeAsLeader(ctx context.Context, c EncodedCommand) (result an
 }
 
 // newEntryBatcher returns the batcher that appends each batch to the log as one entry.
-// The parameter leader is this node's Raft id.
+// The parameter leader is this node's Raft id, and supported is [Node.SupportedCommands].
 func newEntryBatcher(
-	codec CommandCodec, leader string, maxBytes int, appendEntry func(context.Context, []byte) (any, error),
+	codec CommandCodec, leader string, supported func() int, maxBytes int,
+	appendEntry func(context.Context, []byte) (any, error),
 ) *batcher {
 	commit := func(ctx context.Context, batch []*proposal) {
 		commands := make([][]byte, len(batch))
-		version := 1
+		version := max(supported(), 1)
 		for i, p := range batch {
 			commands[i] = p.Data
 			version = max(version, p.Version)

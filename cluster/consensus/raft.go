@@ -104,7 +104,7 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	// Each of the two batchers gets a quarter of the memory for calls.
 	// The peer port has the other half.
 	queueBytes := c.MemoryLimit.PeerCalls() / 4
-	n.entries = newEntryBatcher(c.Machine, n.id, queueBytes, n.appendEntry)
+	n.entries = newEntryBatcher(c.Machine, n.id, n.SupportedCommands, queueBytes, n.appendEntry)
 	n.entries.send = n.withinLogLimit(n.entries.send)
 	// The leader's response to a batch has each instance that was changed. A batch is limited to
 	// api.MaxOperations keys, so that its response is no larger than the response to a single write

@@ -51,7 +51,7 @@ func (l *batchLog) append(_ context.Context, entry []byte) (any, error) {
 
 func (l *batchLog) newBatcher() *batcher {
 	l.Machine = clustertest.NewMachine()
-	return newEntryBatcher(l, "leader", 1<<20, l.append)
+	return newEntryBatcher(l, "leader", func() int { return 1 }, 1<<20, l.append)
 }
 
 // batching runs a batcher in fake time while f proposes commands.
@@ -284,7 +284,8 @@ func TestOneOfConcurrentWritesWithTheSameIfMatchSucceeds(t *testing.T) {
 		machine := fsm.NewMachine(store.NewState(), func() string { return "cluster" })
 		var mu sync.Mutex
 		index := uint64(0)
-		b := newEntryBatcher(machine, "leader", 1<<30, func(_ context.Context, entry []byte) (any, error) {
+		supported := func() int { return 1 }
+		b := newEntryBatcher(machine, "leader", supported, 1<<30, func(_ context.Context, entry []byte) (any, error) {
 			time.Sleep(time.Millisecond)
 			mu.Lock()
 			defer mu.Unlock()

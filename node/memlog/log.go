@@ -113,7 +113,7 @@ func (l *Log) commit(command fsm.Command) (fsm.Result, error) {
 	if l.leader == nil {
 		return fsm.Result{}, errNoLeader
 	}
-	data := l.leader.Machine.EncodeEntry(command.MinVersion(), l.leader.name, [][]byte{command.Encode()})
+	data := l.leader.Machine.EncodeEntry(fsm.CommandVersion, l.leader.name, [][]byte{command.Encode()})
 	l.entries = append(l.entries, &raft.Log{
 		Index: uint64(len(l.entries)) + 1,
 		Term:  l.term,
@@ -276,6 +276,9 @@ func (m *Member) NodeNames() map[string]string {
 	}
 	return names
 }
+
+// IsUnreachable implements [node.Peers]. Members never stop.
+func (m *Member) IsUnreachable(string) bool { return false }
 
 // LeaderURL implements [node.Peers].
 func (m *Member) LeaderURL() string {

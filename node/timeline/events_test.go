@@ -108,7 +108,9 @@ func (s *script) failStart(version, id string, status int) {
 
 func (s *script) rollout(version string, state registry.RolloutState) {
 	r := registry.Rollout{Version: version, State: state}
-	r.Reason.Code = "the reason"
+	if state != "" {
+		r.Reason.Code = "the reason"
+	}
 	s.history = s.index.RecordRollout(s.history, s.origin(), "p", r)
 }
 

@@ -1,6 +1,7 @@
 package timeline
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/musterhq/muster/api"
@@ -24,7 +25,7 @@ func rolloutMessage(r *history.RolloutChange) string {
 	case history.StageStarted:
 		return subject + " began its rollout"
 	case history.StageRetried:
-		return subject + " can be rolled out again: an operator requested a retry"
+		return subject + " can be rolled out again: " + cmp.Or(RolloutReason(r.Reason), "an operator requested a retry")
 	case history.StagePromoted:
 		return joined(subject+" promoted", ": ", RolloutReason(r.Reason))
 	case history.StageSkipped:
@@ -40,18 +41,25 @@ func RolloutReason(r registry.RolloutReason) string {
 	canary, baseline := r.Canary, r.Baseline
 	switch r.Code {
 	case registry.RolloutReasonPassed:
+		if canary.Successful == 0 { // Both sides had only long polls or 4xx responses.
+			return fmt.Sprintf("canary performed no worse than the baseline; %d of %d calls failed",
+				canary.Failed, canary.Calls)
+		}
 		return fmt.Sprintf("canary performed no worse than the baseline; %d of %d calls succeeded",
 			canary.Successful, canary.Calls)
 	case registry.RolloutReasonManual:
 		return "accepted manually"
 
 	case registry.RolloutReasonAlreadyRunning:
-		return "this version was already running when automatic rollouts were enabled"
+		return "this version was already running when automatic rollouts were enabled or restored"
 	case registry.RolloutReasonNoBaseline:
 		return "no baseline instances were registered"
 	case registry.RolloutReasonBaselineUnhealthy:
 		return fmt.Sprintf("the baseline had no healthy instance for %s", registry.RolloutGracePeriod)
 	case registry.RolloutReasonBaselineFailing:
+		if baseline.Calls == 0 {
+			return "the baseline received none of its share of the calls, and most canary calls succeeded"
+		}
 		return fmt.Sprintf("the baseline was in an outage (most of its calls failed for %s), "+
 			"and most canary calls succeeded", registry.RolloutGracePeriod)
 	case registry.RolloutReasonNoTraffic:
@@ -87,6 +95,14 @@ func RolloutReason(r registry.RolloutReason) string {
 			canary.Crashes, baseline.Crashes)
 	case registry.RolloutReasonUnhealthy:
 		return fmt.Sprintf("the canary had no healthy instance for %s", registry.RolloutGracePeriod)
+	case registry.RolloutReasonNoIdentity:
+		return "callers cannot reach the canary, because the service's access rules require mTLS " +
+			"and the canary does not use it"
+	case registry.RolloutReasonNoCalls:
+		return fmt.Sprintf("the canary received no calls while the baseline received %d; "+
+			"check that callers can connect to it, and that it matches their tags and filters", baseline.Calls)
+	case registry.RolloutReasonStopped:
+		return "all of its instances were stopped before the verdict"
 	case registry.RolloutReasonAborted:
 		return "aborted manually"
 	default:

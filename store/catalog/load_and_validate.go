@@ -194,7 +194,7 @@ func validateStored(i *registry.Instance) error {
 	if err := validateReport("", registry.Unhealthy, i.FailingHostCheck); err != nil {
 		return err
 	}
-	if err := validateTime("status_since", i.StatusSince); err != nil {
+	if err := ValidateTime("status_since", i.StatusSince); err != nil {
 		return err
 	}
 
@@ -205,13 +205,13 @@ func validateStored(i *registry.Instance) error {
 		if err := c.Reason.Validate(); err != nil {
 			return err
 		}
-		if err := validateTime("changed_at", c.ChangedAt); err != nil {
+		if err := ValidateTime("changed_at", c.ChangedAt); err != nil {
 			return err
 		}
 	}
 
 	if i.Lease != nil {
-		return validateTime("lease.expired_at", i.Lease.ExpiredAt)
+		return ValidateTime("lease.expired_at", i.Lease.ExpiredAt)
 	}
 	if i.Expired {
 		return &registry.InvalidError{Field: "expired", Reason: "requires a lease"}
@@ -231,12 +231,12 @@ func validateRetained(m *RetainedMaintenance) error {
 	if err := maintenance.Validate(); err != nil {
 		return err
 	}
-	return validateTime("until", m.Until)
+	return ValidateTime("until", m.Until)
 }
 
-// validateTime refuses a time that clients could not read, because RFC 3339 has four digits for the
+// ValidateTime refuses a time that clients could not read, because RFC 3339 has four digits for the
 // year.
-func validateTime(field string, t registry.Time) error {
+func ValidateTime(field string, t registry.Time) error {
 	if year := t.Time().Year(); year < 0 || year > maxYear {
 		return &registry.InvalidError{Field: field, Reason: "year must be between 0 and 9999"}
 	}

@@ -119,10 +119,11 @@ func (l *Loader) AddPolicy(key, value []byte) error {
 	return l.txn.storePolicy(p.Service, p)
 }
 
-// validateStoredPolicy checks a policy of a backup. It ignores the rollouts, which a restore drops.
+// validateStoredPolicy checks a policy of a backup. It ignores the rollouts, of which a restore
+// takes only the valid ones.
 func validateStoredPolicy(p *registry.Policy) error {
 	if err := p.Validate(); err != nil {
 		return err
 	}
-	return validateTime("split_since", p.SplitSince)
+	return ValidateTime("split_since", p.SplitSince)
 }

@@ -5,12 +5,14 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
 )
 
-// Versions counts a service's registered instances by version. It leaves out copies from other
-// sites, because they take no part in rollouts.
+// Versions counts a service's registered instances by version. It leaves out those that take no
+// part in rollouts: copies from other sites, stale entries, and instances with an invalid version.
+// See package eligible for the last two.
 type Versions map[string]VersionCount
 
 // VersionCount counts the instances of one version.
@@ -18,6 +20,9 @@ type VersionCount struct {
 	Running int // instances with any status whose lease has not expired
 	Healthy int // instances in discovery; see [registry.Instance.Discoverable]
 	Weight  int // the total weight of the healthy instances
+
+	Callable  int // the healthy instances that accept mutual TLS, or all of them if that is optional
+	Unhealthy int // instances that fail a check or whose lease has expired, and are not in maintenance
 }
 
 // Running returns the sorted versions that have a running instance.
@@ -33,6 +38,8 @@ func (v Versions) Baseline(rollouts registry.Rollouts) (sum VersionCount) {
 			sum.Running += count.Running
 			sum.Healthy += count.Healthy
 			sum.Weight += count.Weight
+			sum.Callable += count.Callable
+			sum.Unhealthy += count.Unhealthy
 		}
 	}
 	return sum
@@ -50,7 +57,7 @@ func (v Versions) CanaryShare(rollouts registry.Rollouts) float64 {
 // Versions counts the instances of a service, which need not exist.
 func (s *State) Versions(service string) Versions {
 	if found := s.Service(service); found != nil {
-		return countVersions(found.Instances())
+		return countVersions(found.policy, found.Instances())
 	}
 	return nil
 }
@@ -61,11 +68,14 @@ func (s *Service) CanaryShare() float64 {
 	if s == nil || s.policy.RolloutRecords().Running() == nil {
 		return 0
 	}
-	return countVersions(s.Instances()).CanaryShare(s.policy.Rollouts)
+	return countVersions(s.policy, s.Instances()).CanaryShare(s.policy.Rollouts)
 }
 
-// Versions is like [State.Versions] for the current state of the transaction.
-func (t *Txn) Versions(service string) Versions { return countVersions(t.instances(service)) }
+// Versions is like [State.Versions] for the current state of the transaction, and for a given policy
+// of the service. With nil, it leaves out only the copies from other sites.
+func (t *Txn) Versions(service string, policy *registry.Policy) Versions {
+	return countVersions(policy, slices.Values(slices.Collect(t.instances(service))))
+}
 
 // instances iterates over the current instances of a service. It cannot use [Service.Instances],
 // whose cache assumes that the service no longer changes.
@@ -77,10 +87,12 @@ func (t *Txn) instances(service string) iter.Seq[*registry.Instance] {
 	}
 }
 
-func countVersions(instances iter.Seq[*registry.Instance]) Versions {
+func countVersions(policy *registry.Policy, instances iter.Seq[*registry.Instance]) Versions {
 	versions := Versions{}
+	isStale := eligible.Stale(policy, instances)
+	needsIdentity := policy.AccessRules().Enforced()
 	for i := range instances {
-		if sitecopy.Site(i.ID) != "" {
+		if sitecopy.Site(i.ID) != "" || isStale(i) || eligible.VersionProblem(policy, i) != nil {
 			continue
 		}
 		count := versions[i.Version()]
@@ -90,6 +102,12 @@ func countVersions(instances iter.Seq[*registry.Instance]) Versions {
 		if i.Discoverable() {
 			count.Healthy++
 			count.Weight += i.Weight
+		}
+		if i.Discoverable() && (i.Identity || !needsIdentity) {
+			count.Callable++
+		}
+		if i.Status == registry.Unhealthy && !i.Maintenance.Enabled {
+			count.Unhealthy++
 		}
 		versions[i.Version()] = count
 	}

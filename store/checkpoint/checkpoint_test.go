@@ -1033,7 +1033,7 @@ func TestLoadNewerFormat(t *testing.T) {
 
 	replaceHeader(map[string]any{"format": format + 2, "min_reader": format + 1})
 	_, err := c.Load()
-	requireError(t, err, ErrNewerFormat, path, "requires format 2, but this binary only supports format 1")
+	requireError(t, err, ErrNewerFormat, path, "requires format 3, but this binary only supports format 2")
 }
 
 // All later versions must be able to read the header.
@@ -1041,7 +1041,7 @@ func TestHeaderFormat(t *testing.T) {
 	s := newState(3)
 	s.Index, s.Commands = 1<<64-1, 2
 	b, err := encodeHeader(s)
-	want := `{"format":1,"min_reader":2,"cluster_id":"01J0CLUSTER","index":18446744073709551615,"term":3,` +
+	want := `{"format":2,"min_reader":2,"cluster_id":"01J0CLUSTER","index":18446744073709551615,"term":3,` +
 		`"state_hash":"` +
 		s.Hash().String() + `","instances":3,"commands":2}`
 	if got := string(b[4:]); got != want || err != nil {

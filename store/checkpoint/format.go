@@ -20,7 +20,7 @@ const (
 // format is the version of the checkpoint's format. It is the same as fsm.CommandVersion, because a
 // new version of the commands stores data that older versions of muster would lose. A node can be
 // downgraded until it has applied a command of the new version.
-const format = 1
+const format = 2
 
 // header is JSON, so that all later versions can read it.
 type header struct {

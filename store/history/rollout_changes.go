@@ -12,7 +12,7 @@ type RolloutChange struct {
 	Header
 	Version string
 	Stage   Stage
-	Reason  registry.RolloutReason // only with a verdict
+	Reason  registry.RolloutReason // only with a verdict, or for a canary that was stopped
 }
 
 // Stage is what has happened to a version. The numbers are part of the replicated state.
@@ -21,7 +21,7 @@ type Stage uint8
 // The stages. The last three are verdicts.
 const (
 	StageStarted Stage = iota + 1
-	StageRetried       // an operator has made a rejected version new again
+	StageRetried       // the version is new again: an operator has retried it, or it was stopped
 	StagePromoted
 	StageSkipped
 	StageRolledBack
