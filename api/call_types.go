@@ -86,6 +86,11 @@ type TryReport struct {
 	// reported only during a rollout, as canceled, and only the rollout counts them. When such a try
 	// ends, it is reported again without Policy.
 	Stalled bool `json:"stalled,omitempty"`
+
+	// Unkeyed is the part of Count that had no sticky key, and so got its version at random. It tells
+	// a rollout how many calls the canary should have had. It is set only during a rollout, and only
+	// after a response with [HeartbeatResponse.AcceptsUnkeyed].
+	Unkeyed uint64 `json:"unkeyed,omitempty"`
 }
 
 // InstanceFailures describes the failed tries of an instance.
@@ -126,6 +131,10 @@ type CallList struct {
 	Calls        []CallSummary  `json:"calls"`         // sorted by From and To
 	Services     []ServiceCalls `json:"services"`      // sorted by Service
 	MissingNodes []string       `json:"missing_nodes"` // names of the nodes that did not respond
+
+	// IncompleteNodes names the nodes that have dropped reports within the window for lack of room,
+	// so that callers or services may be missing. Rollouts and incidents still count those calls.
+	IncompleteNodes []string `json:"incomplete_nodes,omitempty"`
 }
 
 // CallStats describes calls as their callers saw them, after all retries.

@@ -1732,8 +1732,20 @@ components:
         index: {$ref: '#/components/schemas/Index'}
         host: {type: string, description: The address or the name in its stored form.}
         instances: {type: integer, description: How many instances are on the host now.}
+        unaccepted:
+          type: array
+          description: >-
+            The versions on the host that are out of maintenance, but that their [rollouts](rollouts.md) have not accepted. Both fields are
+            empty for services that the client may not read.
+          items: {$ref: '#/components/schemas/ServiceVersion'}
         confirmed: {type: integer, description: With `drain`. How many watches have acknowledged the change.}
         unconfirmed: {type: array, items: {type: string}, description: 'With `drain`. The watches that have not acknowledged, as for a deregistration.'}
+    ServiceVersion:
+      type: object
+      required: [service, version]
+      properties:
+        service: {type: string}
+        version: {type: string}
     HealthReport:
       type: object
       required: [status]
@@ -1885,6 +1897,13 @@ components:
         pinned: {type: boolean, description: The version was selected by the policy's pin header.}
         retry: {type: boolean, description: The tries were not the first tries of their calls. Send this field only with `policy`.}
         stalled: {type: boolean, description: 'The tries are still waiting for response headers after 15 s. Only rollouts count them. Report them as `canceled` with a latency above 15 s, and again without `policy` when they end.'}
+        unkeyed:
+          type: integer
+          format: int64
+          minimum: 0
+          description: >-
+            How many of the tries had no sticky key, which tells a rollout how many calls its canary should have had. Send this field only
+            after a response with `accepts_unkeyed`.
     InstanceFailures:
       type: object
       required: [id, failed_tries, cause, failing]
@@ -1924,6 +1943,7 @@ components:
         mismatched: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Renewed, but stored with a different digest.'}
         superseded: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Not renewed, because a newer process has registered them.'}
         next_report: {$ref: '#/components/schemas/Duration', description: When to report calls again.}
+        accepts_unkeyed: {type: boolean, description: All nodes accept the field `unkeyed` in a report. Version 0.1 refuses it.}
 
     ServiceInstances:
       type: object
@@ -1953,7 +1973,7 @@ components:
           $ref: '#/components/schemas/Duration'
           description: >-
             Enables [automatic rollouts](rollouts.md) and sets the duration of each, from `10s` to `24h`. If omitted from a request, the
-            current value is kept. `0s` disables automatic rollouts and discards all verdicts.
+            current value is kept. `0s` disables automatic rollouts and discards all verdicts, but fails while a rejected version runs.
         sticky:
           type: object
           description: Calls with the same value go to the same version. Set one of the two fields.
@@ -2066,7 +2086,8 @@ components:
         elapsed:
           $ref: '#/components/schemas/Duration'
           description: How long both the canary and the baseline have had a healthy instance. Advances every 5 s.
-        duration: {$ref: '#/components/schemas/Duration', description: The rollout ends when `elapsed` reaches this duration.}
+        duration: {$ref: '#/components/schemas/Duration', description: 'The rollout ends when `elapsed` reaches this duration, or later if it lacks calls.'}
+        needs_operator: {type: boolean, description: 'Waiting will probably not lead to a verdict, for the reason in `warning`.'}
         canary: {$ref: '#/components/schemas/RolloutStats'}
         baseline: {$ref: '#/components/schemas/RolloutStats'}
     RolloutReason:
@@ -2078,26 +2099,30 @@ components:
         | --- | --- | --- | --- |
         | `passed` | `promoted` | the last comparison found no fault | `calls` and `successful` of `canary` |
         | `manual` | `promoted` | requested by a client, which the history identifies | |
-        | `already_running` | `skipped` | it was running when automatic rollouts were enabled | |
+        | `already_running` | `skipped` | it was running when automatic rollouts were enabled or restored | |
         | `no_baseline` | `skipped` | no instance of the baseline was registered | |
         | `baseline_unhealthy` | `skipped` | the baseline had no healthy instance for 30 s | |
-        | `baseline_failing` | `skipped` | only the baseline failed most of its calls, for 30 s | |
-        | `no_traffic` | `skipped` | one side had no calls to compare | `calls` and `successful` of both |
+        | `baseline_failing` | `skipped` | only the baseline failed most of its calls for 30 s, or it received none of its share | |
+        | `no_traffic` | `skipped` | the service was idle for the duration | |
         | `failures` | `rolled_back` | more of its calls fail or stall | `calls`, `failed` and `stalled` of both |
         | `client_errors` | `rolled_back` | more of its calls get 4xx, fail or stall | those, and `client_errors` |
         | `most_failed` | `rolled_back` | most of its calls failed | `calls` and `failed` of `canary` |
         | `slow_median` | `rolled_back` | it is slower | `median` of both |
         | `slow_p90` | `rolled_back` | its tail latency is higher | `p90` of both |
         | `crashes` | `rolled_back` | its instances crash or turn unhealthy | `crashes` of both |
-        | `unhealthy` | `rolled_back` | it had no healthy instance for 30 s | |
+        | `unhealthy` | `rolled_back` | it had no healthy instance for 30 s, after a crash or a failed check | |
+        | `no_identity` | `rolled_back` | it lacked the mutual TLS that the access rules require, for 30 s | |
+        | `no_calls` | `rolled_back` | it received none of its share of the calls | `calls` of `baseline` |
         | `aborted` | `rolled_back` | requested by a client, which the history identifies | |
         | `superseded` | `rolled_back` or `skipped` | another new version has started | `superseded_by` |
+        | `stopped` | none; only in the history | its instances were stopped, so the version is new again | |
       required: [code]
       properties:
         code:
           type: string
           enum: [passed, manual, already_running, no_baseline, baseline_unhealthy, baseline_failing, no_traffic,
-            failures, client_errors, most_failed, slow_median, slow_p90, crashes, unhealthy, aborted, superseded]
+            failures, client_errors, most_failed, slow_median, slow_p90, crashes, unhealthy, aborted, superseded,
+            no_identity, no_calls, stopped]
         canary: {$ref: '#/components/schemas/RolloutStats', description: Absent if all of its values are 0.}
         baseline: {$ref: '#/components/schemas/RolloutStats', description: Absent if all of its values are 0.}
         superseded_by: {type: string, description: The newer version.}
@@ -2554,6 +2579,12 @@ components:
         calls: {type: array, items: {$ref: '#/components/schemas/CallSummary'}}
         services: {type: array, items: {$ref: '#/components/schemas/ServiceCalls'}}
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
+        incomplete_nodes:
+          type: array
+          items: {type: string}
+          description: >-
+            The nodes that dropped reports within the window for lack of room, so that callers or services may be missing here. Rollouts
+            and incidents still count those calls.
     CallSummary:
       type: object
       required: [from, to, rate, failed_ratio, failing, retry_ratio, p99]
@@ -2842,8 +2873,8 @@ components:
           type: array
           items: {$ref: '#/components/schemas/Name'}
           description: >-
-            The services that had automatic rollouts enabled in the snapshot. The restore disabled them, because the snapshot's verdicts may
-            be out of date.
+            The services that had automatic rollouts in the snapshot, and have none now. A restore disables them only while the cluster has
+            a node of version 0.1.
 
     CertificateRequest:
       type: object

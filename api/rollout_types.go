@@ -67,10 +67,13 @@ type RolloutProgress struct {
 	Step int `json:"step"`
 
 	// Elapsed counts only the time in which both sides had a healthy instance. The last comparison is
-	// made when it reaches Duration.
+	// made when it reaches Duration, or as soon afterwards as both sides have had calls.
 	Elapsed  registry.Duration `json:"elapsed"`
 	Duration registry.Duration `json:"duration"`
 
 	Canary   registry.RolloutStats `json:"canary"`
 	Baseline registry.RolloutStats `json:"baseline"`
+
+	// NeedsOperator means that waiting will probably not lead to a verdict. [Rollout.Warning] says why.
+	NeedsOperator bool `json:"needs_operator,omitempty"`
 }

@@ -65,7 +65,17 @@ type HostMaintenanceResponse struct {
 	Host      string `json:"host"`
 	Instances int    `json:"instances"` // on the host or at its address
 
+	// Unaccepted has the versions that the end of a maintenance has put back into discovery, although
+	// their rollouts have not accepted them. It is sorted.
+	Unaccepted []ServiceVersion `json:"unaccepted,omitempty"`
+
 	*DrainResult // nil without [ParamDrain]
+}
+
+// ServiceVersion names a version of a service. It is empty if the client may not read the service.
+type ServiceVersion struct {
+	Service string `json:"service"`
+	Version string `json:"version"`
 }
 
 // DeregisterResponse is the response to DELETE of an instance.
@@ -156,4 +166,8 @@ type HeartbeatResponse struct {
 	// NextReport is how long the client should wait until it reports calls again.
 	// It is set only if the request had reports.
 	NextReport registry.Duration `json:"next_report,omitempty"`
+
+	// AcceptsUnkeyed means that all nodes know [TryReport.Unkeyed]. A node of version 0.1 refuses a
+	// report that has it. It is set only if the request had reports.
+	AcceptsUnkeyed bool `json:"accepts_unkeyed,omitempty"`
 }

@@ -13,15 +13,11 @@ import (
 	"github.com/musterhq/muster/store/catalog"
 )
 
-// mayReport reports whether a caller may read the service that was called, and does not report in
-// the name of another service. A report that fails this test is dropped without an error, because
-// refusing the request would also lose its heartbeats and its other reports.
-func (n *Node) mayReport(caller Caller, r api.CallReport) bool {
-	if !n.allows(caller, auth.Read, r.To) {
-		return false
-	}
-	mayPose := n.allows(caller, auth.Write, r.From) || n.allows(caller, auth.UseIdentity, r.From)
-	return mayPose || n.state().Service(r.From) == nil
+// mayCallAs reports whether a caller's reports may be shown under a name, which must not be that of
+// another service. Rollouts and incidents count the reports anyway, because they ignore the name.
+func (n *Node) mayCallAs(caller Caller, name string) bool {
+	mayPose := n.allows(caller, auth.Write, name) || n.allows(caller, auth.UseIdentity, name)
+	return mayPose || n.state().Service(name) == nil
 }
 
 // Calls returns the calls from and to a service that clients have reported to any node, or all

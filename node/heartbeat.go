@@ -38,10 +38,13 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	}
 
 	// Reports are stored last. The caller may retry a failed request, and its reports would then
-	// count twice.
+	// count twice. A report that lacks a permission is dropped without an error, because refusing
+	// the request would also lose its heartbeats and its other reports.
 	reports := slices.DeleteFunc(slices.Clone(r.Calls), func(report api.CallReport) bool {
-		return !n.mayReport(caller, report)
+		return !n.allows(caller, auth.Read, report.To)
 	})
+	n.callMonitor.Count(reports, n.state())
+	reports = slices.DeleteFunc(reports, func(report api.CallReport) bool { return !n.mayCallAs(caller, report.From) })
 	// A token counts as one client, so it can't store more reports by sending them from many
 	// addresses.
 	client := cmp.Or(caller.owner(), caller.Address)
@@ -51,6 +54,7 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	}
 	if len(r.Calls) > 0 || r.Listener != nil {
 		response.NextReport = registry.Duration(n.callMonitor.NextReport(n.state().Len()))
+		response.AcceptsUnkeyed = n.machine.State().Commands >= 2
 	}
 	return response, nil
 }

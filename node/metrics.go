@@ -36,6 +36,9 @@ func (n *Node) Metrics() []prometheus.Collector {
 		metric.Counter("muster_heartbeat_forwards_total",
 			"Total number of heartbeat requests that this node sent to the leader.", nil,
 			n.heartbeats.Requests),
+		metric.Counter("muster_call_records_dropped_total",
+			"Total number of call statistics that this node dropped from its displays for lack of room.", nil,
+			n.callMonitor.Dropped),
 		metric.Counter("muster_leases_expired_total", "Total number of leases that expired while this node "+
 			"was the leader.", nil,
 			func() uint64 { return n.leases.Stats().Expired }),

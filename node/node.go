@@ -261,6 +261,9 @@ type Peers interface {
 	// the map has.
 	NodeNames() map[string]string
 
+	// IsUnreachable reports whether a node has not responded for a while.
+	IsUnreachable(raftID string) bool
+
 	// LeaderURL returns the base URL of the leader's API, or "" if it is unknown.
 	LeaderURL() string
 

@@ -87,6 +87,8 @@ func describeRollout(p *registry.Policy, record *registry.Rollout, versions cata
 		r.Warning = "the rollout is paused because neither the canary nor the baseline has a healthy instance"
 	case isRunning && !isHealthy:
 		r.Warning = "the rollout is paused because the canary has no healthy instance"
+	case isRunning && versions[record.Version].Callable == 0:
+		r.Warning = "the rollout is paused because the access rules require mTLS, and the canary does not use it"
 	case isRunning && !hasBaseline:
 		r.Warning = "the rollout is paused because the baseline has no healthy instance; " +
 			"the canary is receiving all traffic"

@@ -64,6 +64,8 @@ func validateTries(t api.TryReport) *registry.InvalidError {
 		return invalid("result", "must be one of %q, not %q", api.Results, t.Result)
 	case t.Count == 0 || t.Count > maxCount:
 		return invalid("count", "must be between 1 and %d, not %d", maxCount, t.Count)
+	case t.Unkeyed > t.Count:
+		return invalid("unkeyed", "must not exceed count (%d), got %d", t.Count, t.Unkeyed)
 	}
 	return validateList("latencies", t.Latencies, maxBuckets, validateBucket)
 }

@@ -285,6 +285,9 @@ func (t *Table) Get(raftID string) Entry {
 	return t.entries[raftID]
 }
 
+// IsUnreachable is [Entry.Unreachable] for a member.
+func (t *Table) IsUnreachable(raftID string) bool { return t.Get(raftID).Unreachable() }
+
 // Changed returns a channel that is closed when the next request for a status has a result.
 func (t *Table) Changed() <-chan struct{} {
 	t.mu.Lock()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // readerTest is a cluster in which a reader on the local node reaches the remote node through RPC.
@@ -23,7 +26,8 @@ type readerTest struct {
 	reader        *Reader
 
 	handlers      map[string]func(context.Context, []byte) ([]byte, error)
-	unreachable   bool
+	unreachable   bool // the remote node does not respond
+	isDown        bool // the cluster knows that
 	responseBytes int
 }
 
@@ -46,6 +50,8 @@ func (c *readerTest) Handle(name string, handler func(context.Context, []byte) (
 	c.handlers[name] = handler
 }
 
+func (c *readerTest) IsUnreachable(string) bool { return c.isDown }
+
 func (c *readerTest) Call(ctx context.Context, _, name string, request []byte) ([]byte, error) {
 	if c.unreachable {
 		return nil, errors.New("unreachable")
@@ -57,7 +63,30 @@ func (c *readerTest) Call(ctx context.Context, _, name string, request []byte) (
 
 func reportCalls(m *Monitor, count, failed uint64, tries ...api.TryReport) {
 	report := api.CallReport{From: "web", To: "payments", Period: second, Count: count, Failed: failed, Tries: tries}
+	m.Count([]api.CallReport{report}, duringRollout)
 	m.Report("client", []api.CallReport{report}, 0)
+}
+
+// duringRollout has the service payments, whose canary is version 2 since index 7.
+var duringRollout = func() *catalog.State {
+	txn := catalog.NewState().Txn()
+	_ = txn.SetPolicy(7, "payments", &registry.Policy{
+		Service: "payments", AutoRollout: new(registry.Duration(time.Minute)), Rollouts: registry.Rollouts{
+			{Version: "0", State: registry.RolloutRolledBack}, {Version: "1", State: registry.RolloutPromoted},
+			{Version: "2", State: registry.RolloutRunning, ID: 7},
+		},
+	})
+	return txn.Commit()
+}()
+
+// tries takes the next reading of the rollout, and returns its counts by version and result.
+func (c *readerTest) tries() map[string]uint64 {
+	counts := map[string]uint64{}
+	increases, _ := c.reader.Tries(c.t.Context(), "payments", 7)
+	for _, i := range increases {
+		counts[strings.TrimSpace(i.Version+" "+string(i.Result))] += i.Count
+	}
+	return counts
 }
 
 // wantCalls takes the next reading after 5 s.
@@ -139,26 +168,40 @@ func TestReaderSkipsThePastOfAnOldCounter(t *testing.T) {
 	}
 }
 
-func TestReaderReturnsFirstTriesUnderTheSelectedPolicies(t *testing.T) {
+func TestReaderReturnsTheFirstTriesOfEachSide(t *testing.T) {
+	withReader(t, func(c *readerTest) {
+		reportCalls(c.remote, 1, 0,
+			api.TryReport{Version: "2", Result: api.ResultTimeout, Count: 1, Policy: 8},
+			api.TryReport{Version: "1", Result: api.ResultSuccess, Count: 2, Policy: 7},
+			api.TryReport{Result: api.ResultSuccess, Count: 4, Policy: 7},
+			api.TryReport{Version: "0", Result: api.ResultSuccess, Count: 8, Policy: 7},
+			api.TryReport{Version: "1", Result: api.ResultSuccess, Count: 16, Policy: 6},
+			api.TryReport{Version: "2", Result: api.ResultSuccess, Count: 32, Policy: 7, Retry: true},
+			api.TryReport{Version: "2", Result: api.ResultSuccess, Count: 64, Policy: 7, Pinned: true})
+		if got, _ := c.reader.Tries(c.t.Context(), "other", 7); got != nil {
+			c.t.Errorf("got %+v, want no tries of another service", got)
+		}
+		if diff := cmp.Diff(map[string]uint64{"2 timeout": 1, "success": 6, "(other)": 24}, c.tries()); diff != "" {
+			c.t.Errorf("(-want +got):\n%s", diff)
+		}
+	})
+}
+
+func TestReaderSubtractsLatenciesAndUnkeyedTries(t *testing.T) {
 	withReader(t, func(c *readerTest) {
 		for _, count := range []uint32{math.MaxUint32, 3} { // The bucket overflows in the second reading.
 			timeouts := api.TryReport{Version: "2", Result: api.ResultTimeout, Count: uint64(count), Policy: 8}
+			timeouts.Unkeyed = 2
 			timeouts.Latencies = []api.LatencyBucket{{UpTo: second, Count: uint64(count)}}
-			reportCalls(c.remote, 1, 0, timeouts,
-				api.TryReport{Result: api.ResultSuccess, Count: 1},
-				api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 6},
-				api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 7, Retry: true},
-				api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 7, Pinned: true})
-			if got := c.reader.Tries(c.t.Context(), "other", 7); got != nil {
-				c.t.Errorf("got %+v, want no tries of another service", got)
-			}
+			reportCalls(c.remote, 1, 0, timeouts)
 
 			want := Increase{
-				Service: "payments", Version: "2", Result: api.ResultTimeout,
+				Service: "payments", Version: "2", Result: api.ResultTimeout, Unkeyed: 2,
 				Count: uint64(count), Failed: uint64(count), Latencies: make([]uint32, callreport.NumBuckets),
 			}
 			want.Latencies[callreport.BucketOf(time.Second)] = count
-			if diff := cmp.Diff([]Increase{want}, c.reader.Tries(c.t.Context(), "payments", 7)); diff != "" {
+			got, _ := c.reader.Tries(c.t.Context(), "payments", 7)
+			if diff := cmp.Diff([]Increase{want}, got); diff != "" {
 				c.t.Errorf("(-want +got):\n%s", diff)
 			}
 		}
@@ -170,12 +213,47 @@ func TestReaderReturnsOldTriesOnce(t *testing.T) {
 	withReader(t, func(c *readerTest) {
 		reportCalls(c.remote, 1, 0, api.TryReport{Result: api.ResultSuccess, Count: 1, Policy: 7})
 		time.Sleep(2 * maxReadingGap)
-		reader := c.local.NewReader()
+		c.reader = c.local.NewReader()
 		for _, want := range []int{1, 0} {
-			if got := reader.Tries(c.t.Context(), "payments", 7); len(got) != want {
+			if got := c.tries(); len(got) != want {
 				c.t.Errorf("got %+v, want %d increases", got, want)
 			}
 			time.Sleep(2 * maxReadingGap)
+		}
+	})
+}
+
+func TestReadingIsIncompleteWithoutANodeThatRuns(t *testing.T) {
+	withReader(t, func(c *readerTest) {
+		for _, test := range []struct{ unreachable, isDown, want bool }{
+			{false, false, true}, {true, false, false}, {true, true, true},
+		} {
+			c.unreachable, c.isDown = test.unreachable, test.isDown
+			if _, got := c.reader.Tries(c.t.Context(), "payments", 7); got != test.want {
+				c.t.Errorf("%+v: complete is %t", test, got)
+			}
+		}
+	})
+}
+
+func TestInventedNamesAreLimitedAndDisplaceNoService(t *testing.T) {
+	withReader(t, func(c *readerTest) {
+		for n := range 2 * maxUnknownServices {
+			invented := reportOf(fmt.Sprint("invented-", n), 1)
+			c.local.Count(invented, duringRollout)
+			c.local.Report("client", invented, 0)
+		}
+		reportCalls(c.local, 10, 3, api.TryReport{Version: "2", Result: api.ResultTimeout, Count: 3, Policy: 7})
+		if got := c.tries(); got["2 timeout"] != 3 || c.local.Dropped() == 0 {
+			c.t.Errorf("got %v after %d records were dropped, want 3 timeouts", got, c.local.Dropped())
+		}
+		c.wantCalls(maxUnknownServices+10, 3)
+
+		// A service that leaves the registry counts for the limit too.
+		time.Sleep(counterCleaningInterval)
+		c.local.Count(reportOf("payments", 1), catalog.NewState())
+		if got := len(c.local.counters.services); got != maxUnknownServices {
+			c.t.Errorf("got %d counters, want %d", got, maxUnknownServices)
 		}
 	})
 }
@@ -186,10 +264,10 @@ func TestReadingOfCallsDoesNotGrowWithCallersOrVersions(t *testing.T) {
 		latencies := []api.LatencyBucket{{UpTo: second, Count: 1}}
 		for n := range 50 {
 			tries := api.TryReport{Version: fmt.Sprint(n), Result: "5xx", Count: 1, Policy: 7, Latencies: latencies}
-			c.remote.Report("client", []api.CallReport{{
+			c.remote.Count([]api.CallReport{{
 				From: fmt.Sprint("caller-", n), To: "payments", Period: second,
 				Count: 1, Failed: 1, Latencies: latencies, Tries: []api.TryReport{tries},
-			}}, 0)
+			}}, duringRollout)
 		}
 		c.wantCalls(50, 50)
 		if c.responseBytes > 100 {

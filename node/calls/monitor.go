@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/store/catalog"
 )
 
 // The request of callWatchers is the name of a service. The request of callSeries is a list of such
@@ -32,6 +33,9 @@ type Cluster interface {
 	// NodeNames returns a unique name for each node, including this one, by Raft ID.
 	NodeNames() map[string]string
 
+	// IsUnreachable reports whether a node has not responded for a while.
+	IsUnreachable(raftID string) bool
+
 	rpc.Caller
 }
 
@@ -40,6 +44,7 @@ type Cluster interface {
 type Monitor struct {
 	cluster     Cluster
 	calls       store
+	counters    counterStore
 	listeners   listenerStore
 	seriesQueue *semaphore.Weighted
 
@@ -51,15 +56,26 @@ type Monitor struct {
 func NewMonitor(cluster Cluster) *Monitor {
 	return &Monitor{
 		cluster:     cluster,
-		calls:       store{records: map[key]*record{}, services: map[string]*counter{}},
+		calls:       store{records: map[key]*record{}},
+		counters:    counterStore{services: map[string]*serviceCounters{}},
 		listeners:   listenerStore{records: map[api.InstanceName]*listenerRecord{}},
 		seriesQueue: semaphore.NewWeighted(1),
 		watches:     map[*watch]struct{}{},
 	}
 }
 
-// Report stores reports of a client that have passed [callreport.Validate]. The number of
-// registered instances determines how many are kept.
+// Count adds reports that have passed [callreport.Validate] to the counters that a [Reader] reads.
+func (m *Monitor) Count(reports []api.CallReport, state *catalog.State) {
+	if len(reports) > 0 {
+		m.counters.add(reports, state)
+	}
+}
+
+// Dropped returns how many records [Monitor.Report] has dropped for lack of room.
+func (m *Monitor) Dropped() uint64 { return m.calls.dropped.Load() }
+
+// Report stores reports of a client that have passed [callreport.Validate], for display. The number
+// of registered instances determines how many are kept.
 func (m *Monitor) Report(client string, reports []api.CallReport, instances int) {
 	// Most heartbeats carry no reports. They must not wait for the lock of the store, which a query
 	// may hold.
@@ -78,7 +94,22 @@ func (m *Monitor) Calls(
 	responses, missing := askAll(ctx, m, callCalls, q, local)
 	list := summarize(q, slices.Concat(slices.Collect(maps.Values(responses))...), discoverable)
 	list.MissingNodes = missing
+	for _, name := range slices.Sorted(maps.Keys(responses)) {
+		if slices.ContainsFunc(responses[name], func(t *total) bool { return t.Kind == kindDropped }) {
+			list.IncompleteNodes = append(list.IncompleteNodes, name)
+		}
+	}
 	return list
+}
+
+// areDown reports whether all nodes with these names are unreachable.
+func (m *Monitor) areDown(names []string) bool {
+	for raftID, name := range m.cluster.NodeNames() {
+		if slices.Contains(names, name) && !m.cluster.IsUnreachable(raftID) {
+			return false
+		}
+	}
+	return true
 }
 
 // HandleCalls sets the handlers for the calls of other nodes.
@@ -90,7 +121,7 @@ func (m *Monitor) HandleCalls(s rpc.Server) {
 		return m.calls.seriesOf(services)
 	})
 	callCounters.Handle(s, func(_ context.Context, q counterQuery) ([]sample, error) {
-		return m.calls.samples(q), nil
+		return m.counters.samples(q), nil
 	})
 	callListeners.Handle(s, func(_ context.Context, service string) ([]listenerRecord, error) {
 		return m.listeners.of(service), nil

@@ -44,7 +44,7 @@ func TestPairsAreLimitedAndExpire(t *testing.T) {
 		m := NewMonitor(singleNode{})
 		time.Sleep(time.Second) // Each report lies within one slot.
 		for _, instances := range []int{0, 1000} {
-			room := memlimit.CallReports.Bytes(instances) - callCounterBytes
+			room := memlimit.CallReports.Bytes(instances)
 			want := room / (slotBytes + recordBytes + len("s00000payments"))
 			for n := range want {
 				m.Report("client", []api.CallReport{
@@ -83,6 +83,15 @@ func TestFullStoreEvictsFromTheClientThatHoldsMost(t *testing.T) {
 		}
 		if got := len(m.Calls(t.Context(), "web", callreport.Window, nil).Calls); got != 101 {
 			t.Errorf("got %d pairs, want the 100 of the other client and the one from before the flood", got)
+		}
+		for _, want := range [][]string{{"n1"}, nil} {
+			if got := m.Calls(t.Context(), "web", time.Minute, nil).IncompleteNodes; !slices.Equal(got, want) {
+				t.Errorf("the incomplete nodes are %q, want %q", got, want)
+			}
+			time.Sleep(time.Minute)
+		}
+		if kept := uint64(len(m.calls.records)); m.Dropped() != 10_101-kept {
+			t.Errorf("%d of 10101 records are kept, but %d count as dropped", kept, m.Dropped())
 		}
 		time.Sleep(callreport.Window)
 		if m.Calls(t.Context(), "", callreport.Window, nil); m.calls.bytes != 0 {
@@ -154,7 +163,8 @@ func TestManyClientsReportLessOften(t *testing.T) {
 // unresponsiveCluster has a second node that never responds.
 type unresponsiveCluster struct{}
 
-func (unresponsiveCluster) RaftID() string { return "r1" }
+func (unresponsiveCluster) RaftID() string            { return "r1" }
+func (unresponsiveCluster) IsUnreachable(string) bool { return false }
 func (unresponsiveCluster) NodeNames() map[string]string {
 	return map[string]string{"r1": "n1", "r2": "n2"}
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -36,6 +37,9 @@ const (
 	kindTries                // the tries of all callers with one result at one version
 	kindInstance             // the failed tries of all callers at one instance; Count has the successes
 	numKinds
+
+	// kindDropped is not the kind of a record. A total with it says that the others are incomplete.
+	kindDropped = numKinds
 )
 
 // key identifies a record.
@@ -47,22 +51,11 @@ type key struct {
 	Identity  string `json:"identity,omitempty"`
 	Encrypted bool   `json:"encrypted,omitempty"`
 
-	// Only records of kindTries have these fields.
+	// Only records of kindTries have this field.
 	Result api.Result `json:"result,omitempty"`
-	Policy uint64     `json:"policy,omitempty"`
-	Pinned bool       `json:"pinned,omitempty"`
-	Retry  bool       `json:"retry,omitempty"`
-
-	// Stalled marks tries that were still waiting for a response. Callers report them again when
-	// they end, so queries skip these records, and only their counters are read.
-	Stalled bool `json:"stalled,omitempty"`
 
 	Kind kind `json:"kind"`
 }
-
-// followsShares reports whether the tries with this key got their version from the shares of a
-// policy.
-func (k *key) followsShares() bool { return k.Policy != 0 && !k.Pinned && !k.Retry }
 
 // sum is the sum of reports. Its numbers are floats, so they can't overflow.
 type sum struct {
@@ -132,8 +125,6 @@ type record struct {
 	period  time.Duration
 	overdue time.Time
 
-	counter *counter // nil except for tries that follow the shares of a policy
-
 	// Only records of kindInstance have these fields.
 	cause        string
 	failingUntil time.Time
@@ -143,9 +134,6 @@ func (r *record) size() int {
 	size := recordBytes + len(r.Service) + len(r.Name) + len(r.Result) + len(r.Identity)
 	if r.Kind == kindInstance {
 		size += callreport.MaxText
-	}
-	if r.counter != nil {
-		size += tryCounterBytes
 	}
 	for _, s := range r.slots {
 		size += slotBytes + bucketBytes*len(s.Latencies.Counts)
@@ -173,15 +161,17 @@ func (r *record) addPart(start time.Time, part *slot) {
 	r.slots = append(r.slots, new(*part))
 }
 
-// store holds the reports that one node has received.
-// The methods that lock mu are safe for concurrent use.
+// store holds the reports that one node has received, for display. It drops records if they exceed
+// its memory limit. The methods that lock mu are safe for concurrent use.
 type store struct {
-	mu       sync.Mutex
-	records  map[key]*record
-	services map[string]*counter // of the calls to each service that has a record
-	byKind   [numKinds]int       // the number of records
-	bytes    int
-	cleaned  time.Time
+	dropped atomic.Uint64 // the number of records
+
+	mu        sync.Mutex
+	records   map[key]*record
+	byKind    [numKinds]int // the number of records
+	bytes     int
+	cleaned   time.Time
+	droppedAt time.Time
 }
 
 // add stores valid reports of a client. The number of registered instances determines the memory
@@ -219,27 +209,18 @@ func (s *store) addReport(client string, report api.CallReport) {
 			Retries:   float64(report.Retries),
 			Latencies: histogramOf(report.Latencies),
 		})
-		s.services[report.To].add(report.Count, report.Failed, nil)
 	}
 
 	for _, t := range report.Tries {
+		if t.Stalled { // Callers report these tries again when they end.
+			continue
+		}
 		var failed uint64
 		if t.Result.Failed() {
 			failed = t.Count
 		}
-		k := key{
-			Kind:    kindTries,
-			Name:    t.Version,
-			Result:  t.Result,
-			Policy:  t.Policy,
-			Pinned:  t.Pinned,
-			Retry:   t.Retry,
-			Stalled: t.Stalled,
-		}
-		r := add(k, sum{Count: float64(t.Count), Failed: float64(failed), Latencies: histogramOf(t.Latencies)})
-		if r.counter != nil {
-			r.counter.add(t.Count, failed, t.Latencies)
-		}
+		k := key{Kind: kindTries, Name: t.Version, Result: t.Result}
+		add(k, sum{Count: float64(t.Count), Failed: float64(failed), Latencies: histogramOf(t.Latencies)})
 	}
 
 	for _, i := range report.Instances {
@@ -268,16 +249,7 @@ func (s *store) recordOf(k key, client string) *record {
 		if s.byKind[k.Kind] < maxShortSlotRecords {
 			r.length = shortSlot
 		}
-		if k.followsShares() {
-			r.counter = newCounter()
-			r.counter.latencies = new([callreport.NumBuckets]uint32)
-		}
-		if s.services[k.Service] == nil {
-			s.services[k.Service] = newCounter()
-			s.bytes += callCounterBytes
-		}
 		s.records[k] = r
-		s.services[k.Service].records++
 		s.byKind[k.Kind]++
 		s.bytes += r.size()
 	}
@@ -286,11 +258,6 @@ func (s *store) recordOf(k key, client string) *record {
 
 func (s *store) remove(r *record) {
 	delete(s.records, r.key)
-	s.services[r.Service].records--
-	if s.services[r.Service].records == 0 {
-		delete(s.services, r.Service)
-		s.bytes -= callCounterBytes
-	}
 	s.byKind[r.Kind]--
 	s.bytes -= r.size()
 }
@@ -308,7 +275,9 @@ func (s *store) evict(maxBytes int) {
 	slices.SortFunc(records, func(a, b *record) int { return cmp.Compare(held[b], held[a]) })
 	for n := 0; s.bytes > maxBytes; n++ {
 		s.remove(records[n])
+		s.dropped.Add(1)
 	}
+	s.droppedAt = time.Now()
 }
 
 // clean removes expired slots, at most once per second.
@@ -349,7 +318,7 @@ func (s *store) totals(q query) (totals []*total) {
 	s.clean()
 	now := time.Now()
 	for _, r := range s.records {
-		if r.Stalled || !q.selects(&r.key) {
+		if !q.selects(&r.key) {
 			continue
 		}
 		t := &total{key: r.key, Newest: q.Window, Cause: r.cause, Failing: now.Before(r.failingUntil)}
@@ -363,6 +332,9 @@ func (s *store) totals(q query) (totals []*total) {
 		if t.Newest < q.Window {
 			totals = append(totals, t)
 		}
+	}
+	if now.Sub(s.droppedAt) < q.Window {
+		totals = append(totals, &total{Kind: kindDropped})
 	}
 	return totals
 }

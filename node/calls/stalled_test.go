@@ -22,7 +22,7 @@ func TestOnlyRolloutsCountStalledTries(t *testing.T) {
 			if diff := cmp.Diff(want, summary()); diff != "" {
 				c.t.Errorf("the summary has changed (-want +got):\n%s", diff)
 			}
-			if got := c.reader.Tries(c.t.Context(), "payments", 7); len(got) != 1 || got[0].Count != 3 {
+			if got := c.tries(); got["2 canceled"] != 3 {
 				c.t.Errorf("got %+v, want 3 tries", got)
 			}
 			reportCalls(c.remote, 1, 0, api.TryReport{Version: "2", Result: api.ResultSuccess, Count: 1})

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"hash/crc32"
 	"net/http"
 	"strings"
 	"time"
@@ -83,7 +84,8 @@ func versionOf(id string) string {
 
 func instanceOf(id string) registry.Instance {
 	metadata := map[string]string{"version": versionOf(id)}
-	return registry.Instance{Service: service, ID: id, Address: "127.0.0.1", Port: 1, Metadata: metadata}
+	port := 1 + int(crc32.ChecksumIEEE([]byte(id))%65535) // Of two entries for one port, only the newer one counts.
+	return registry.Instance{Service: service, ID: id, Address: "127.0.0.1", Port: port, Metadata: metadata}
 }
 
 // register registers instances. An ID is a version, or a version with a suffix after a period.

@@ -8,7 +8,7 @@ import (
 )
 
 func healthyReading(canary, baseline tries, share float64) reading {
-	return reading{tries: sides{canary, baseline}, canaryHealthy: true, baselineHealthy: true, share: share}
+	return reading{tries: sides{canary, baseline}, canary: healthy, baselineHealthy: true, share: share, isComplete: true}
 }
 
 func mixed(count, failed float64) tries {

@@ -114,45 +114,49 @@ func (c *Controller) evaluate(ctx context.Context, r *run) {
 	defer c.removeRun(r)
 	var j judge
 	counters := c.config.Calls.NewReader()
-	// A rollout's ID is also the index of the first policy that contains its canary, so it selects
-	// the tries of this rollout. The first result is discarded: after a leader change, it has old
-	// tries, and this leader does not know at which shares or during which outages they were made.
+	// The first result is discarded: after a leader change, it has old tries, and this leader does
+	// not know at which shares or during which outages they were made.
 	counters.Tries(ctx, r.service, r.id)
 	for concurrent.Sleep(ctx, readInterval) {
-		increases := counters.Tries(ctx, r.service, r.id)
+		increases, isComplete := counters.Tries(ctx, r.service, r.id)
 		state := c.config.State()
 		p := state.Policy(r.service)
 		if !r.isFor(p, c.config.LeaderTerm()) {
 			return
 		}
 
-		var next reading
+		next := reading{isComplete: isComplete}
 		next.addTries(p.Rollouts, increases)
 		next.addInstances(p.Rollouts, state.Versions(r.service), c.takeCrashes(r))
 		j.duration = p.RolloutDuration()
 		j.add(next)
-		c.publish(r, j.progress())
 
+		v := j.decide()
+		if v.endsRollout() {
+			c.commit(ctx, r, fsm.DecideRollout{State: v.state, Reason: v.reason})
+			continue
+		}
+		c.publish(r, j.progress())
 		isCapped := p.Rollouts.Running().Cap > 0
-		if v := j.decide(); v.endsRollout() {
-			c.commit(ctx, r, v)
-		} else if isCapped && j.endsFirstStep() {
-			c.commit(ctx, r, verdict{state: registry.RolloutRunning})
+		if wantsCap := j.wantsCap(isCapped); wantsCap != isCapped {
+			c.commit(ctx, r, fsm.DecideRollout{State: registry.RolloutRunning, Capped: wantsCap})
 		}
 	}
 }
 
-// commit writes a verdict to the log. The state [registry.RolloutRunning] only ends the first step.
-// A failed write is not retried, because the next reading leads to a new decision.
-func (c *Controller) commit(ctx context.Context, r *run, v verdict) {
+// commit writes a decision about the rollout of a run to the log. A failed write is not retried,
+// because the next reading leads to a new decision.
+func (c *Controller) commit(ctx context.Context, r *run, d fsm.DecideRollout) {
 	ctx, cancel := context.WithTimeout(ctx, readInterval)
 	defer cancel()
-	_, err := c.config.Propose(ctx, fsm.DecideRollout{Service: r.service, ID: r.id, State: v.state, Reason: v.reason})
+	d.Service = r.service
+	d.ID = r.id
+	_, err := c.config.Propose(ctx, d)
 	log := c.config.Logger.With("service", r.service, "version", r.version)
 	if err != nil {
 		log.InfoContext(ctx, "failed to commit rollout decision", "error", err)
-	} else if v.state != registry.RolloutRunning {
-		log.InfoContext(ctx, "rollout ended", "state", v.state, "reason", v.reason.Code)
+	} else if d.State != registry.RolloutRunning {
+		log.InfoContext(ctx, "rollout ended", "state", d.State, "reason", d.Reason.Code)
 	}
 }
 
@@ -177,6 +181,6 @@ func (c *Controller) Applied(changes iter.Seq[operation.Change]) {
 	}
 }
 
-// Replaced implements [fsm.Observer]. It has nothing to do: a restore ends all rollouts, and each
-// run notices that at its next reading.
+// Replaced implements [fsm.Observer]. It has nothing to do, because each run reads the new state
+// at its next reading.
 func (*Controller) Replaced(*catalog.State) {}

@@ -12,6 +12,7 @@
 //   - readings.go samples instance health and request counters. One sample, called a reading, is
 //     taken every 5 seconds.
 //   - verdict.go turns readings into decisions.
+//   - evidence.go has the rules for a rollout that lacks calls or instances.
 //   - comparison.go compares failure rates and latencies.
 //   - tries.go implements the underlying statistical tests.
 //   - progress.go lets other nodes query the leader for a rollout's progress.

@@ -237,8 +237,16 @@ func (m *model) changePolicy(t *rapid.T) {
 			event = change
 		}
 	case "disable":
-		m.must(m.enable(0))
-		event = change
+		runsRejected := false
+		for id, i := range m.instances {
+			runsRejected = runsRejected || (!i.expired && m.states[versionOf(id)] == registry.RolloutRolledBack)
+		}
+		if m.wasApplied(m.enable(0)) == runsRejected {
+			t.Fatalf("a rejected version runs: %t, and so is whether rollouts could be disabled", runsRejected)
+		}
+		if !runsRejected {
+			event = change
+		}
 	case "split":
 		m.wasApplied(m.setPolicy(registry.Policy{Split: registry.Split{anyVersion.Draw(t, "version"): 30}}))
 	case "apply":
@@ -263,12 +271,25 @@ func (m *model) backupOrRestore(t *rapid.T) {
 		m.backupData, m.backupInstances = m.backup(), maps.Clone(m.instances)
 		return
 	}
+	before := m.policy().Rollouts
 	m.restore(m.backupData)
 	m.backupData, m.instances = nil, m.backupInstances
-	m.check(t, "disable")
-	if rapid.Bool().Draw(t, "enables again") && m.wasApplied(m.enable(modelDuration)) {
-		m.check(t, "enable")
+	for _, r := range before {
+		if after := m.policy().Rollouts.Find(r.Version); after == nil || *after != r {
+			t.Fatalf("the restore has changed %+v to %+v", r, after)
+		}
 	}
+	// The instances of the backup are dead, unless they register again. The grace period is over before the next event.
+	for _, id := range slices.Sorted(maps.Keys(m.instances)) {
+		m.deregister(id)
+	}
+	m.instances = map[string]modelInstance{}
+	time.Sleep(65 * time.Second)
+	m.states = map[string]registry.RolloutState{}
+	for _, r := range m.policy().Rollouts {
+		m.states[r.Version] = r.State
+	}
+	m.check(t, "nothing")
 }
 
 func isCanary(s registry.RolloutState) bool { return s == registry.RolloutRunning }
@@ -298,7 +319,9 @@ func (m *model) check(t *rapid.T, event string) {
 		}
 	}
 	for version, state := range before {
-		if m.states[version] == "" && event != "disable" && event != "retry "+version {
+		wasStopped := event == "time" && isCanary(state) && !m.isRunning(version)
+		mayForget := event == "disable" || event == "retry "+version || wasStopped
+		if m.states[version] == "" && !mayForget {
 			t.Fatalf("%s has forgotten version %s, which was %s", event, version, state)
 		}
 	}
@@ -315,8 +338,8 @@ func (m *model) check(t *rapid.T, event string) {
 	if canary := p.Rollouts.Running(); canary == nil || canary.ID != m.canaryID {
 		m.canaryID, m.comparedFor, m.downFor = cmp.Or(canary, &registry.Rollout{}).ID, 0, 0
 	}
-	// The leader notices a rollout a moment after its start.
-	if m.comparedFor > modelDuration+10*time.Second {
+	// The leader notices a rollout a moment after its start. The calls have keys, so a side can lack users.
+	if m.comparedFor > modelDuration+10*time.Second && m.rollout("").Warning == "" {
 		t.Fatalf("both sides have been healthy for %s, and the rollout has not ended", m.comparedFor)
 	}
 }
@@ -349,6 +372,12 @@ func (m *model) checkTransition(t *rapid.T, event string, from registry.RolloutS
 		t.Fatalf("%s took version %s from %q to %s (%s), after %s of comparison and %s without a baseline",
 			event, to.Version, from, to.State, code, m.comparedFor, m.downFor)
 	}
+}
+
+func (m *model) isRunning(version string) bool {
+	_, hasFirst := m.instances[version+".1"]
+	_, hasSecond := m.instances[version+".2"]
+	return hasFirst || hasSecond
 }
 
 func (m *model) leavesNoCallsBehind(version string) bool {

@@ -3,6 +3,7 @@ package rollout
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/api"
@@ -21,6 +22,7 @@ type progress struct {
 	Canary          registry.RolloutStats `json:"canary"`
 	Baseline        registry.RolloutStats `json:"baseline"`
 	BaselineFailing bool                  `json:"baseline_failing"`
+	Obstacle        obstacle              `json:"obstacle,omitempty"`
 }
 
 func (j *judge) progress() progress {
@@ -32,6 +34,7 @@ func (j *judge) progress() progress {
 		Canary:          canary,
 		Baseline:        baseline,
 		BaselineFailing: keepsFailing,
+		Obstacle:        j.obstacle(),
 	}
 }
 
@@ -71,6 +74,7 @@ func AddProgress(ctx context.Context, callLeader rpc.Sender, r *api.Rollout) {
 	r.Progress.Elapsed = p.Elapsed
 	r.Progress.Canary = p.Canary
 	r.Progress.Baseline = p.Baseline
+	r.Progress.NeedsOperator = p.Obstacle.needsOperator()
 
 	var warning string
 	switch {
@@ -78,9 +82,34 @@ func AddProgress(ctx context.Context, callLeader rpc.Sender, r *api.Rollout) {
 		warning = "progress is unknown because the leader is not responding"
 	case p.BaselineFailing:
 		warning = "most calls to the baseline are failing"
+	case p.Obstacle != "":
+		warning = p.describeObstacle(r)
 	case p.Elapsed >= noTrafficWarningDelay && p.Canary.Calls+p.Baseline.Calls == 0:
 		warning = "no traffic reported; requests are counted only if they go through the SDK, " +
 			"the proxy or an ingress port"
 	}
 	r.Warning = cmp.Or(r.Warning, warning)
+}
+
+// describeObstacle has no figures in its text, because a held instance logs each change of it.
+func (p progress) describeObstacle(r *api.Rollout) string {
+	side := "canary"
+	if p.Canary.Calls > 0 && p.Baseline.Calls == 0 {
+		side = "baseline"
+	}
+	promote := fmt.Sprintf("to accept the canary without a comparison, run 'muster rollout promote %s %s'",
+		r.Service, r.Version)
+	switch p.Obstacle {
+	case missingCounts:
+		return "the verdict is delayed because a node is not responding with its call counts"
+	case fewCalls:
+		return fmt.Sprintf("the rollout continues until a call to the %s succeeds, "+
+			"or until the service has been idle for %s; %s", side, r.Progress.Duration, promote)
+	case fewUsers:
+		return fmt.Sprintf("the %s has received no calls, probably because none of the service's sticky users "+
+			"is assigned to it; %s", side, promote)
+	case noOutcomes:
+		return "no call to the canary has succeeded, because its callers cancel them or get 4xx responses; " + promote
+	}
+	return ""
 }

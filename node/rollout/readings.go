@@ -19,21 +19,52 @@ const readInterval = callreport.MinReportInterval
 
 // reading describes both sides during one [readInterval]. Rejected versions belong to neither.
 type reading struct {
-	tries     sides
-	latencies latencies
+	tries        sides
+	latencies    latencies
+	unkeyedTries float64 // the part of tries that had no sticky key
+	otherTries   float64 // those that belong to neither side
+	isComplete   bool    // whether the tries are those of all nodes that run
 
 	// These fields describe the end of the interval.
-	canaryHealthy, baselineHealthy bool    // whether the side has a healthy instance
-	share                          float64 // the canary's share of traffic, in percent
+	canary          condition
+	baselineHealthy bool    // whether the baseline has a healthy instance that callers can use
+	share           float64 // the canary's share of traffic, in percent
 
 	canaryCrashed, baselineCrashed bool
+}
+
+func (r *reading) hasBothSides() bool { return r.canary == healthy && r.baselineHealthy }
+
+// condition is that of a version's best instance.
+type condition int
+
+const (
+	gone       condition = iota // there is none
+	waiting                     // in maintenance, or without a check result
+	failing                     // failing a check, or with an expired lease
+	uncallable                  // healthy, but without the mutual TLS that the service requires
+	healthy
+)
+
+func conditionOf(instances catalog.VersionCount) condition {
+	switch {
+	case instances.Callable > 0:
+		return healthy
+	case instances.Healthy > 0:
+		return uncallable
+	case instances.Unhealthy > 0:
+		return failing
+	case instances.Running > 0:
+		return waiting
+	}
+	return gone
 }
 
 // addInstances adds the health of the versions, and which of them have crashed.
 func (r *reading) addInstances(rollouts registry.Rollouts, versions catalog.Versions, crashed map[string]bool) {
 	canary := rollouts.Running().Version
-	r.canaryHealthy = versions[canary].Healthy > 0
-	r.baselineHealthy = versions.Baseline(rollouts).Healthy > 0
+	r.canary = conditionOf(versions[canary])
+	r.baselineHealthy = versions.Baseline(rollouts).Callable > 0
 	r.share = versions.CanaryShare(rollouts)
 	r.canaryCrashed = crashed[canary]
 	for version := range crashed {
@@ -44,13 +75,17 @@ func (r *reading) addInstances(rollouts registry.Rollouts, versions catalog.Vers
 // addTries adds new tries to the side of their version.
 func (r *reading) addTries(rollouts registry.Rollouts, increases []calls.Increase) {
 	for _, increase := range increases {
+		hasVersion := increase.Result != api.ResultNoInstance
 		switch {
-		case increase.Result == api.ResultNoInstance: // The try reached no version.
-		case rollouts.IsCanary(increase.Version):
+		case hasVersion && rollouts.IsCanary(increase.Version):
 			addToSide(&r.tries.canary, &r.latencies.canary, increase)
-		case rollouts.InBaseline(increase.Version):
+		case hasVersion && rollouts.InBaseline(increase.Version):
 			addToSide(&r.tries.baseline, &r.latencies.baseline, increase)
+		default:
+			r.otherTries += float64(increase.Count)
+			continue
 		}
+		r.unkeyedTries += float64(increase.Unkeyed)
 	}
 }
 
@@ -129,15 +164,15 @@ func (d *crashDetector) isCrash(c operation.Change) bool {
 	}
 	deregister, _ := c.Op.(operation.Deregister)
 	switch {
+	case deregister.Exit != nil:
+		return deregister.Exit.Failed() // As in the history, an exit with status 0 is no crash.
 	case time.Now().Before(d.onlyExitsUntil):
-		return deregister.Exit != nil
+		return false
 	case c.New != nil:
 		turnedUnhealthy := c.Old.Status == registry.Healthy && c.New.Status == registry.Unhealthy
 		// A new process has replaced one that died without deregistering, before its lease expired.
 		restarted := c.New.Supersedes(c.Old.RegistrationID) && c.New.Version() == c.Old.Version()
 		return turnedUnhealthy || restarted
-	case deregister.Exit != nil:
-		return true
 	case deregister.RegistrationID != "":
 		// The process has deregistered its own instance, and would have reported an unexpected
 		// exit.

@@ -71,7 +71,7 @@ type simulation struct {
 func newSimulation(sc scenario, seed int) *simulation {
 	s := &simulation{scenario: sc, random: rand.New(rand.NewPCG(uint64(seed), uint64(10*sc.rate)))}
 	s.blip = episodes{-2, 2}
-	s.readings = make([]reading, 2*registry.DefaultRolloutDuration/readInterval)
+	s.readings = make([]reading, 4*registry.DefaultRolloutDuration/readInterval)
 	for n := range s.paused {
 		s.paused[n] = episodes{-0.5, 0.5}
 	}
@@ -150,12 +150,12 @@ func (s *simulation) run() verdict {
 			s.call(now, share)
 		}
 		r := s.readings[n]
-		r.canaryHealthy, r.baselineHealthy, r.share = true, true, share
+		r.canary, r.baselineHealthy, r.share, r.isComplete = healthy, true, share, true
 		j.add(r)
 		if v := j.decide(); v.state != "" {
 			return v
 		}
-		if j.endsFirstStep() {
+		if !j.wantsCap(canary.Cap > 0) {
 			canary.Cap = 0
 		}
 	}

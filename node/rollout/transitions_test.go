@@ -3,7 +3,6 @@ package rollout_test
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -219,13 +218,102 @@ func TestTransitions(t *testing.T) {
 			c.wantError(err, fault.ErrConflict, "muster rollout abort")
 			c.want(first + "2:running/5%")
 		},
-		"a restore disables automatic rollouts": func(c *cluster) {
+		"a broken canary gets its cap back after a baseline instance has left": func(c *cluster) {
 			c.register("2")
-			if got := c.restore(c.backup()).RolloutsDisabled; !slices.Equal(got, []string{service}) {
-				c.t.Fatalf("the response names %q", got)
+			time.Sleep(2 * time.Second)
+			c.deregister("1.a")
+			for _, tries := range []api.TryReport{failed("2", 9), succeeded("2", 3)} {
+				before := c.rollout("2").Share
+				c.report(tries, succeeded("1", 57))
+				time.Sleep(5 * time.Second)
+				if after := c.rollout("2").Share; before == after || (after == 5) != tries.Result.Failed() {
+					c.t.Fatalf("after %s, the share went from %g%% to %g%%", tries.Result, before, after)
+				}
+			}
+		},
+		"a canary that is stopped starts again when it returns": func(c *cluster) {
+			c.register("2")
+			c.deregister("2")
+			time.Sleep(time.Minute)
+			c.want(strings.TrimSpace(first))
+			c.register("2")
+			c.want(first + "2:running/5%")
+		},
+		"an invalid version is no baseline": func(c *cluster) {
+			i := instanceOf("empty")
+			i.Metadata["version"] = ""
+			c.must(send(c, apiclient.Register(i)))
+			for _, id := range []string{"1.a", "1.b", "1.c"} {
+				c.deregister(id)
+			}
+			c.register("2")
+			c.want(first + "2:skipped/no_baseline")
+		},
+		"a stale entry can't take over the traffic": func(c *cluster) {
+			c.deregister("1.b")
+			i := instanceOf("2")
+			i.Port = instanceOf("1.a").Port
+			c.must(send(c, apiclient.Register(i)))
+			c.deregister("1.c")
+			c.wantError(c.change(api.RolloutAbort, "2"), fault.ErrConflict, "no other accepted version")
+		},
+		"rollouts can't be disabled while a rejected version runs": func(c *cluster) {
+			c.register("2")
+			c.must(c.change(api.RolloutAbort, "2"))
+			c.wantError(c.enable(0), fault.ErrConflict, "muster rollout promote payments 2")
+			c.must(send(c, apiclient.DeletePolicy(c.policy(), 0)))
+			c.want(first + "2:rolled_back/aborted")
+			c.deregister("2")
+			c.must(c.enable(0))
+			c.want("")
+		},
+		"the live setting and records win in a restore": func(c *cluster) {
+			c.register("2")
+			c.must(c.change(api.RolloutPromote, "2"))
+			backup := c.backup()
+			c.must(c.change(api.RolloutAbort, "2"))
+			c.register("3")
+			c.must(c.enable(time.Hour))
+			if got := c.restore(backup).RolloutsDisabled; len(got) > 0 || *c.policy().AutoRollout != 3600e9 {
+				c.t.Fatalf("the response names %q, and the duration is %s", got, c.policy().AutoRollout)
 			}
 			c.register("3")
-			c.want("")
+			c.want(first + "2:rolled_back/aborted 3:running/5%")
+		},
+		"the live setting wins over the split of a backup": func(c *cluster) {
+			c.must(c.setPolicy(registry.Policy{AutoRollout: new(registry.Duration), Split: registry.Split{"2": 5}}))
+			backup := c.backup()
+			c.must(c.setPolicy(registry.Policy{AutoRollout: new(registry.Duration(time.Hour))}))
+			c.restore(backup)
+			if p := c.policy(); len(p.Split) > 0 || p.RolloutDuration() != time.Hour {
+				c.t.Fatalf("got %+v", p)
+			}
+		},
+		"a restore that keeps live records accepts no new version": func(c *cluster) {
+			c.restore(newCluster(c.t).backup())
+			c.register("2", "1.a")
+			c.want(first + "2:running/5%")
+		},
+		"after the loss of all nodes, a restore accepts what runs unless the backup rejects it": func(c *cluster) {
+			c.register("2")
+			c.must(c.change(api.RolloutAbort, "2"))
+			dead := instanceOf("dead")
+			dead.Lease = &registry.Lease{TTL: registry.Duration(time.Hour)}
+			c.must(send(c, apiclient.Register(dead)))
+			backup := c.backup()
+
+			c = newCluster(c.t)
+			c.register("2", "before")
+			c.restore(backup)
+			time.Sleep(50 * time.Second)
+			c.register("2", "during")
+			const restored = "before:skipped/already_running during:skipped/already_running"
+			c.want(first + "2:rolled_back/aborted " + restored)
+			c.must(c.change(api.RolloutRetry, "2"))
+			c.want(first + restored + " 2:running/5%")
+			time.Sleep(15 * time.Second)
+			c.register("after")
+			c.want(first + restored + " 2:rolled_back/superseded after:running/5%")
 		},
 		"the record is bounded": func(c *cluster) {
 			for n := range 100 {
@@ -278,6 +366,33 @@ func TestRejectedInstanceIsFailingOnlyAsTheFallback(t *testing.T) {
 		c.deregister("1")
 		if !isFailing() {
 			t.Error("the instance is not failing although it gets all calls")
+		}
+	})
+}
+
+func TestBusyMeshLosesNoCountOfARollout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.register("1")
+		c.must(c.enable(time.Minute))
+		c.register("2")
+		for round := range 4 {
+			time.Sleep(time.Second)
+			c.report(failed("2", 9), succeeded("1", 99))
+			for batch := range 5 {
+				var others []api.CallReport
+				for n := range 1000 {
+					from := fmt.Sprint("caller-", round, "-", batch, "-", n)
+					others = append(others, api.CallReport{From: from, To: "other", Period: 5e9, Count: 1})
+				}
+				c.must(send(c, apiclient.ReportCalls(others...)))
+			}
+			time.Sleep(4 * time.Second)
+		}
+		calls, err := apiclient.Do(t.Context(), c.client, apiclient.ListCalls(service, time.Minute))
+		c.must(err)
+		if r := c.rollout("2"); r.Reason.Canary.Failed != 27 || len(calls.Body.IncompleteNodes) != 1 {
+			t.Errorf("got %+v and the incomplete nodes %q, want 27 failures and n3", r, calls.Body.IncompleteNodes)
 		}
 	})
 }

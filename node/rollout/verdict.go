@@ -17,13 +17,14 @@ const (
 	minSuccesses = 5
 )
 
-// verdict is the outcome of a rollout. The zero value means that the rollout continues.
+// verdict is the outcome of a rollout. The zero value means that the rollout continues, and a reason
+// without a state that the canary is forgotten.
 type verdict struct {
 	state  registry.RolloutState
 	reason registry.RolloutReason
 }
 
-func (v verdict) endsRollout() bool { return v.state != "" }
+func (v verdict) endsRollout() bool { return v.reason.Code != "" }
 
 // judge accumulates the readings that one leader takes of one rollout, and derives the verdict from
 // them. It does no I/O and has no clock: each reading counts as [readInterval].
@@ -33,7 +34,8 @@ func (v verdict) endsRollout() bool { return v.state != "" }
 //  1. While the baseline works, it rolls the canary back as soon as that is clearly worse.
 //  2. While the baseline is down, there is nothing to compare with. If the outage lasts, it judges
 //     the canary on its own.
-//  3. When the duration is over, it makes one last comparison, which always yields a verdict.
+//  3. When the duration is over, it makes one last comparison. If that lacks the calls for a
+//     verdict, the rollout continues until it has them; see evidence.go.
 type judge struct {
 	duration time.Duration // the configured length of the rollout
 	elapsed  time.Duration // the time in which both sides had a healthy instance
@@ -43,7 +45,12 @@ type judge struct {
 	comparison comparison // the tries while the baseline was healthy
 
 	canaryCrashes, baselineCrashes uint64
-	canaryUnhealthyFor             time.Duration // counts only while the baseline works
+
+	traffic traffic
+	absence absence
+
+	// These describe the cap; see [judge.wantsCap].
+	wasUncapped, hasPassedFirstStep bool
 
 	last reading
 
@@ -72,7 +79,7 @@ func (j *judge) firstStep() time.Duration { return j.duration / 4 }
 
 // add records the next reading.
 func (j *judge) add(r reading) {
-	if r.canaryHealthy && r.baselineHealthy {
+	if r.hasBothSides() {
 		j.elapsed += readInterval
 	}
 	if isWarmUp := j.elapsed <= j.firstStep(); isWarmUp {
@@ -80,7 +87,9 @@ func (j *judge) add(r reading) {
 	}
 	j.total = j.total.plus(r.tries)
 	j.compare(&r)
-	j.trackHealth(&r)
+	j.countCrashes(&r)
+	j.trackAbsence(&r)
+	j.trackTraffic(&r)
 	j.trackOutage(&r)
 	j.last = r
 }
@@ -89,7 +98,7 @@ func (j *judge) add(r reading) {
 // the whole load and any shared outage alone, so it would look worse than it is. The first reading
 // after such a period is left out too, because reports arrive up to one reading late.
 func (j *judge) compare(r *reading) {
-	canaryWasAlone := j.last.canaryHealthy && !j.last.baselineHealthy
+	canaryWasAlone := j.last.canary == healthy && !j.last.baselineHealthy
 	if !r.baselineHealthy || canaryWasAlone {
 		j.comparison.pause()
 		return
@@ -98,19 +107,12 @@ func (j *judge) compare(r *reading) {
 	j.comparison.add(r)
 }
 
-// trackHealth counts the crashes of both sides, and the time without a healthy canary. That time
-// counts only while the baseline works, because an outage of both sides says nothing about either.
-func (j *judge) trackHealth(r *reading) {
+func (j *judge) countCrashes(r *reading) {
 	if r.canaryCrashed {
 		j.canaryCrashes++
 	}
 	if r.baselineCrashed {
 		j.baselineCrashes++
-	}
-	if r.canaryHealthy {
-		j.canaryUnhealthyFor = 0
-	} else if r.baselineHealthy && !r.tries.baseline.failsMost() {
-		j.canaryUnhealthyFor += readInterval
 	}
 }
 
@@ -132,7 +134,7 @@ func (j *judge) trackOutage(r *reading) {
 	// The canary must be healthy throughout. Otherwise, it would be accepted merely for being the
 	// first to recover from an outage of both sides.
 	baselineIsDown := !r.baselineHealthy || j.baselineFailing
-	if baselineIsDown && r.canaryHealthy {
+	if baselineIsDown && r.canary == healthy {
 		j.outage.readings++
 		j.outage.canary = j.outage.canary.plus(r.tries.canary)
 	} else {
@@ -140,16 +142,25 @@ func (j *judge) trackOutage(r *reading) {
 	}
 }
 
-// endsFirstStep reports whether the cap can be lifted. A canary that seems broken stays capped,
-// because with a short duration or little traffic, its rollback may take another reading.
-func (j *judge) endsFirstStep() bool {
-	return j.elapsed >= j.firstStep() && !j.comparison.seemsBroken()
+// wantsCap reports whether the canary should have its cap after the last reading. A canary that
+// seems broken stays capped, because with a short duration or little traffic, its rollback may take
+// another reading. It also gets the cap back if that was lifted only because the baseline shrank.
+func (j *judge) wantsCap(isCapped bool) bool {
+	seemsBroken := j.comparison.seemsBroken()
+	j.wasUncapped = j.wasUncapped || !isCapped
+	if j.elapsed >= j.firstStep() && !seemsBroken {
+		j.hasPassedFirstStep = true
+	}
+	return !j.hasPassedFirstStep && (seemsBroken || !j.wasUncapped)
 }
 
 // decide returns the verdict on the readings so far, or the zero value if there is none yet.
 func (j *judge) decide() verdict {
+	if v := j.verdictWithoutCanary(); v.endsRollout() {
+		return v
+	}
 	v := j.earlyVerdict()
-	if !v.endsRollout() && j.elapsed >= j.duration {
+	if isDue := j.elapsed >= j.duration && j.last.hasBothSides(); isDue && !v.endsRollout() {
 		v = j.finalVerdict()
 	}
 	return v
@@ -158,8 +169,6 @@ func (j *judge) decide() verdict {
 // earlyVerdict applies the rules that can end a rollout before its duration is over.
 func (j *judge) earlyVerdict() verdict {
 	switch {
-	case j.canaryUnhealthyFor >= registry.RolloutGracePeriod:
-		return j.rollBack(registry.RolloutReasonUnhealthy)
 	case !j.last.baselineHealthy || j.baselineFailing:
 		return j.verdictWithoutBaseline()
 	case j.canaryCrashes >= maxCrashes && j.crashesMore():
@@ -207,8 +216,8 @@ func (j *judge) verdictWithoutBaseline() verdict {
 	return j.skip(registry.RolloutReasonBaselineUnhealthy)
 }
 
-// finalVerdict makes the last comparison. It is made only once, so it needs less certainty than the
-// tests of each reading.
+// finalVerdict makes the last comparison. It is made only once with calls to both sides, so it needs
+// less certainty than the tests of each reading.
 func (j *judge) finalVerdict() verdict {
 	if code := j.comparison.finalFailure(); code != "" {
 		return j.rollBack(code)
@@ -222,10 +231,8 @@ func (j *judge) finalVerdict() verdict {
 		return j.rollBack(registry.RolloutReasonSlowMedian)
 	case j.crashesMore():
 		return j.rollBack(registry.RolloutReasonCrashes)
-	case j.total.canary.successful == 0 || j.total.baseline.count == 0:
-		return j.skip(registry.RolloutReasonNoTraffic)
 	}
-	return j.verdict(registry.RolloutPromoted, registry.RolloutReasonPassed, j.total, &j.latencies)
+	return j.verdictWithoutFault()
 }
 
 func (j *judge) crashesMore() bool { return j.canaryCrashes > crashFactor*j.baselineCrashes }

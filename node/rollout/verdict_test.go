@@ -25,6 +25,21 @@ func failed(version string, count uint64) api.TryReport {
 	return tried(version, api.ResultServerError, count, 1)
 }
 
+// unkeyed returns successful tries without a sticky key. All others here may have one.
+func unkeyed(version string, count uint64) api.TryReport {
+	tries := succeeded(version, count)
+	tries.Unkeyed = count
+	return tries
+}
+
+// requireIdentity enforces access rules, which only the version old meets.
+func requireIdentity(c *cluster) {
+	i := instanceOf("old")
+	i.Identity = true
+	c.must(send(c, apiclient.Register(i)))
+	c.must(c.setPolicy(registry.Policy{Access: &registry.Access{Enforce: true}}))
+}
+
 // stalled returns tries that have waited for a minute, and then had a result.
 func stalled(version string, result api.Result, count uint64) api.TryReport {
 	return tried(version, result, count, 60_000)
@@ -100,9 +115,10 @@ func health(when int, id string, status registry.Status) event {
 	return at(when, func(c *cluster) { c.setHealth(id, status) })
 }
 
-// Slow: it simulates about 40 rollouts, each of which checks a different rule.
+// Slow: it simulates about 55 rollouts, each of which checks a different rule.
 func TestVerdicts(t *testing.T) {
 	const promoted, skipped, back = registry.RolloutPromoted, registry.RolloutSkipped, registry.RolloutRolledBack
+	const running = registry.RolloutRunning
 	const up, down = registry.Healthy, registry.Unhealthy
 	const passed, failures = registry.RolloutReasonPassed, registry.RolloutReasonFailures
 	good, old := succeeded("new", 180), succeeded("old", 180)
@@ -112,6 +128,7 @@ func TestVerdicts(t *testing.T) {
 	crashAndReturn := func(version string) func(*cluster) {
 		return func(c *cluster) { c.crash(version); c.register(version) }
 	}
+	stop := func(c *cluster) { c.deregister("new") }
 	slow := reports{tried("new", api.ResultSuccess, 90, 10), old}
 
 	for name, test := range map[string]release{
@@ -188,8 +205,38 @@ func TestVerdicts(t *testing.T) {
 		},
 
 		"no calls": {state: skipped, code: registry.RolloutReasonNoTraffic, seconds: 120, says: "an ingress port"},
-		"only the baseline gets calls": {
-			tries: reports{succeeded("old", 1)}, state: skipped, code: registry.RolloutReasonNoTraffic, seconds: 120,
+		"only the baseline gets a few calls, and then none": {
+			phases: []phase{{0, 100, reports{unkeyed("old", 1)}}},
+			state:  skipped, code: registry.RolloutReasonNoTraffic, seconds: 220, says: "idle for 2m",
+		},
+		"the canary gets its first call late": {
+			tries: reports{unkeyed("old", 1)}, phases: []phase{{150, 155, reports{failed("new", 1)}}},
+			state: back, code: registry.RolloutReasonMostFailed, seconds: 155, says: "until a call to the canary",
+		},
+		"callers can't reach the canary": {
+			tries: reports{unkeyed("old", 10)}, state: back, code: registry.RolloutReasonNoCalls, seconds: 120,
+		},
+		"callers can't reach the baseline": {
+			tries: reports{unkeyed("new", 10)},
+			state: skipped, code: registry.RolloutReasonBaselineFailing, seconds: 120, says: "none of its share",
+		},
+		"no sticky user is on the canary": {
+			tries: reports{old}, state: running, seconds: 600, says: "muster rollout promote payments new",
+		},
+		"no sticky user is on the baseline": {
+			tries: reports{good}, state: running, seconds: 600, says: "the baseline has received no calls",
+		},
+		"the callers have not learned of the rollout": {tries: reports{earlier}, state: running, seconds: 600},
+		"callers cancel every call to the canary": {
+			tries: reports{tried("new", api.ResultCanceled, 9, 1), old}, state: running, seconds: 600, says: "cancel",
+		},
+		"both sides get only 404": {
+			tries: reports{tried("new", api.ResultClientError, 9, 1), tried("old", api.ResultClientError, 9, 1)},
+			state: promoted, code: passed, seconds: 120, says: "0 of 216 calls failed",
+		},
+		"the canary lacks mutual TLS": {
+			events: []event{at(0, requireIdentity)},
+			state:  back, code: registry.RolloutReasonNoIdentity, seconds: 30, says: "paused because the access rules",
 		},
 		"both fail every call": {
 			tries: reports{failed("new", 50), failed("old", 50)},
@@ -248,7 +295,7 @@ func TestVerdicts(t *testing.T) {
 		"a quiet baseline fails one call, and restarts a minute later": {
 			phases: []phase{{0, 5, reports{failed("old", 1)}}},
 			events: []event{health(61, "old", down), health(66, "old", up)},
-			state:  skipped, code: registry.RolloutReasonNoTraffic, seconds: 125,
+			state:  skipped, code: registry.RolloutReasonNoTraffic, seconds: 130,
 		},
 		"the baseline has two short faults": {
 			tries: both, state: promoted, code: passed, seconds: 120,
@@ -296,6 +343,28 @@ func TestVerdicts(t *testing.T) {
 		"crashes once": {
 			tries: both, events: []event{at(9, crashAndReturn("new"))},
 			state: back, code: registry.RolloutReasonCrashes, seconds: 120,
+		},
+		"is stopped": {tries: reports{old}, events: []event{at(11, stop)}, seconds: 40},
+		"crashes, and does not return": {
+			tries: reports{old}, events: []event{at(11, func(c *cluster) { c.crash("new") })},
+			state: back, code: registry.RolloutReasonUnhealthy, seconds: 40,
+		},
+		"is stopped after it has failed more": {
+			tries: reports{old}, phases: []phase{{0, 10, reports{failed("new", 9), old}}},
+			events: []event{at(11, stop)}, state: back, code: failures, seconds: 40,
+		},
+		"exits with status 0": {
+			tries: both, state: promoted, code: passed, seconds: 120,
+			events: []event{every(9, func(c *cluster) {
+				c.must(send(c, apiclient.DeregisterOwn(service, "new", "", &registry.Exit{}, 0)))
+				c.register("new")
+			})},
+		},
+		"stays in maintenance": {
+			tries: both, state: running, seconds: 600,
+			events: []event{at(11, func(c *cluster) {
+				c.must(send(c, apiclient.SetMaintenance(service, "new", registry.Maintenance{Enabled: true})))
+			})},
 		},
 		"restarts once": {
 			tries: both, events: []event{at(9, func(c *cluster) { c.deregister("new"); c.register("new") })},

@@ -138,4 +138,7 @@ export function callsWarning() {
 }
 
 /** Names the nodes whose call reports a response of the API lacks. */
-export const missingReports = ({missing_nodes: nodes}) => nodes.length > 0 && [' Call reports from ', list(nodes), ' are missing.'];
+export const missingReports = ({missing_nodes: missing, incomplete_nodes: incomplete}) => {
+  if (missing.length > 0) return [' Call reports from ', list(missing), ' are missing.'];
+  return Boolean(incomplete) && [' Some call reports are missing, because ', list(incomplete), ' had no room for them.'];
+};

@@ -109,7 +109,10 @@ export function callsTo(service) {
 }
 
 /** Reports whether the page has the latest reports of all nodes. */
-export const hasAllCalls = () => !pollCalls().error && pollCalls().data?.missing_nodes.length === 0;
+export const hasAllCalls = () => {
+  const {data, error} = pollCalls();
+  return !error && data?.missing_nodes.length === 0 && !data.incomplete_nodes;
+};
 
 /** Returns the time that the figures cover, as text. It is longer in a large registry. */
 export const callsWindow = () => duration(parseDuration(pollCalls().data?.window ?? '1m'));

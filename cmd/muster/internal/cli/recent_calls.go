@@ -40,4 +40,8 @@ func (p *Program) HintMissingReports(list api.CallList) {
 	if len(list.MissingNodes) > 0 {
 		p.Hintf("call statistics may be incomplete: no response from %s", strings.Join(list.MissingNodes, ", "))
 	}
+	if len(list.IncompleteNodes) > 0 {
+		p.Hintf("call statistics may be incomplete: no room for all reports on %s",
+			strings.Join(list.IncompleteNodes, ", "))
+	}
 }
