@@ -103,7 +103,11 @@ func (p *picker) doneFunc(
 	start := time.Now()
 	report := callOptionsOf(ctx).report
 	begun := traffic.Try{
-		Instance: call.Instance(), Retry: report.hasSent(), Policy: call.Policy(), Pinned: call.Pinned(),
+		Instance: call.Instance(),
+		Retry:    report.hasSent(),
+		Policy:   call.Policy(),
+		Pinned:   call.Pinned(),
+		Keyed:    call.Keyed(),
 	}
 	var stall *traffic.StallTimer
 	if !stream { // gRPC does not tell a balancer when the headers arrive, so the timer runs until the end.

@@ -40,6 +40,7 @@ func (t *try) forReport() traffic.Try {
 		Retry:    t.number > 0,
 		Policy:   t.picked.Policy(),
 		Pinned:   t.picked.Pinned(),
+		Keyed:    t.picked.Keyed(),
 	}
 }
 

@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"net/http"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -181,4 +183,51 @@ func TestReportsOfConnections(t *testing.T) {
 	s.deregister("p1")
 	s.serve(new(counter).respond(200))
 	check("0 of 1 failed, 1 success")
+}
+
+func TestConnectionIsReportedByWhatEndsItsDoubt(t *testing.T) {
+	const success = "0 of 1 failed, 1 success"
+	const failure = "1 of 1 failed, 1 broken, p1: connection closed without a response"
+	read := func(c net.Conn) { _, _ = c.Read(make([]byte, 1)) }
+	copyAll := func(c net.Conn) { _, _ = io.Copy(io.Discard, c) }
+	greet := func(c net.Conn) { _, _ = io.WriteString(c, "hello") }
+	reset := func(c net.Conn) { read(c); _ = c.(*net.TCPConn).SetLinger(0) }
+	awaitEnd := func(c net.Conn) {
+		if runtime.GOOS != "linux" {
+			read(c)
+		}
+		for runtime.GOOS == "linux" && !hasEnded(c) {
+			time.Sleep(time.Millisecond)
+		}
+		_ = c.Close()
+	}
+	for name, test := range map[string]struct {
+		instance, caller func(net.Conn) // The instance closes afterwards.
+		want             string
+	}{
+		"a byte":                 {greet, read, success},
+		"a byte that is copied":  {greet, copyAll, success},
+		"the caller closes":      {copyAll, func(c net.Conn) { _ = c.Close() }, success},
+		"the caller half-closes": {copyAll, func(c net.Conn) { _ = c.(*serviceConn).CloseWrite(); read(c) }, success},
+		"a reset":                {reset, read, failure},
+		"a close":                {read, copyAll, failure},
+		"a close without a read": {read, awaitEnd, failure},
+		"only a deadline":        {copyAll, func(c net.Conn) { _ = c.SetReadDeadline(time.Now()); read(c) }, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newTestService(t)
+			s.serveConns(func(c net.Conn) { test.instance(c); _ = c.Close() })
+			_, source := s.reportingTransport()
+			dialer, _ := NewDialer(source)
+			defer dialer.Close()
+			conn, err := dialer.DialService(t.Context(), "payments")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			_, _ = io.WriteString(conn, "?")
+			test.caller(conn)
+			traffictest.Want(t, source, test.want)
+		})
+	}
 }

@@ -57,15 +57,3 @@ func (c *call) mayNeedIdentity(t *try) bool {
 	onlyInstanceHasIdentity := t.instance.hasIdentity && c.transport.instances.identity == nil
 	return onlyInstanceHasIdentity && t.outcome.Cause == outcome.ConnectionBroken
 }
-
-// secureConn is like a [serviceConn] with mutual TLS.
-type secureConn struct {
-	*mtls.Conn
-	done func()
-}
-
-// Close closes the connection and tells the balancer.
-func (c *secureConn) Close() error {
-	c.done()
-	return c.Conn.Close()
-}

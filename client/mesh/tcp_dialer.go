@@ -59,6 +59,9 @@ func NewDialer(source lb.Source, opts ...lb.Option) (*Dialer, error) {
 // A plaintext connection to a service has all the methods of [net.TCPConn]. An mTLS connection
 // supports CloseWrite and SetLinger. Each connection counts toward its instance's load until you
 // close it, even if the instance leaves the registry.
+//
+// In call statistics and rollouts, a connection counts as one call. It fails if the instance ends
+// it before the instance has sent anything, before you have closed it, and within five seconds.
 func (d *Dialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -79,14 +82,15 @@ func (d *Dialer) DialService(ctx context.Context, service string) (net.Conn, err
 }
 
 // dialService connects to a service. In the reports to the registry, a connection counts as a call.
+// It reports a call without a connection, and a [traffic.Connection] reports the others.
 func (d *Dialer) dialService(ctx context.Context, network, service, tag string) (net.Conn, error) {
 	conn, err := d.tryInstances(ctx, network, service, tag)
-	wasCanceled := err != nil && errors.Is(ctx.Err(), context.Canceled)
-	if d.counter != nil && !wasCanceled {
-		if _, tried := errors.AsType[*TryError](err); err != nil && !tried {
+	hasFailed := err != nil && !errors.Is(ctx.Err(), context.Canceled)
+	if d.counter != nil && hasFailed {
+		if _, tried := errors.AsType[*TryError](err); !tried {
 			d.counter.AddTry(service, traffic.NoInstance())
 		}
-		d.counter.AddCall(service, traffic.NotMeasured, err != nil)
+		d.counter.AddCall(service, traffic.NotMeasured, true)
 	}
 	return conn, err
 }
@@ -119,7 +123,7 @@ func (d *Dialer) tryInstances(ctx context.Context, network, service, tag string)
 	for hasNext := true; hasNext; next, hasNext = startAnother() {
 		last = connectFirst(next, startAnother)
 		if last.conn != nil {
-			return last.conn, nil
+			return last.handOver(), nil
 		}
 		if last.outcome.IsIdentityFailure() && query.Tried.Len() >= maxRefusedTries {
 			break
@@ -170,18 +174,10 @@ func (d *Dialer) startTry(ctx context.Context, network, service string, query lb
 
 func (t *dialTry) connect() error {
 	defer t.cancel(nil)
-	conn, err := t.dialer.connect(t.ctx, t.network, t.service, &t.picked)
+	conn, err := t.dialer.connect(t.ctx, t.network, t.service, t.picked.Instance())
 	t.outcome = t.judge(err)
-	if counter := t.dialer.counter; counter != nil {
-		counter.AddTry(t.service, traffic.Try{
-			Outcome:  t.outcome.ForReport(),
-			Instance: t.picked.Instance(),
-			Latency:  traffic.NotMeasured,
-			Retry:    t.isRetry,
-			Policy:   t.picked.Policy(),
-		})
-	}
 	if err != nil {
+		t.report(t.outcome)
 		t.picked.Done(t.outcome.ForBalancer())
 		return t.outcome.AsError()
 	}
@@ -190,7 +186,42 @@ func (t *dialTry) connect() error {
 	return nil
 }
 
-func (t *dialTry) discard() { _ = t.conn.Close() }
+// forReport returns the try without its outcome.
+func (t *dialTry) forReport() traffic.Try {
+	return traffic.Try{
+		Instance: t.picked.Instance(),
+		Latency:  traffic.NotMeasured,
+		Retry:    t.isRetry,
+		Policy:   t.picked.Policy(),
+		Keyed:    t.picked.Keyed(),
+	}
+}
+
+func (t *dialTry) report(o outcome.Outcome) {
+	if counter := t.dialer.counter; counter != nil {
+		try := t.forReport()
+		try.Outcome = o.ForReport()
+		counter.AddTry(t.service, try)
+	}
+}
+
+func (t *dialTry) discard() {
+	t.report(outcome.Outcome{Cause: outcome.Lost})
+	t.picked.Done(lb.Outcome{Result: lb.Neutral})
+	_ = t.conn.Close()
+}
+
+// handOver returns the connection for the caller. It ends its call when it is closed.
+func (t *dialTry) handOver() net.Conn {
+	call := connCall{
+		report: t.dialer.counter.StartConnection(t.service, t.forReport(), func() bool { return hasEnded(t.conn) }),
+		done:   sync.OnceFunc(func() { t.picked.Done(lb.Outcome{Result: lb.Neutral}) }),
+	}
+	if secure, ok := t.conn.(*mtls.Conn); ok {
+		return &secureConn{secure, call}
+	}
+	return &serviceConn{t.conn.(*net.TCPConn), call}
+}
 
 // judge returns the outcome of a dial. An interrupted one counts against the instance only if that
 // had enough time.
@@ -215,23 +246,18 @@ func (t *dialTry) judge(err error) outcome.Outcome {
 	return o
 }
 
-// connect returns a connection that ends a call when it is closed.
-func (d *Dialer) connect(ctx context.Context, network, service string, call *lb.Call) (net.Conn, error) {
-	connect := func() (net.Conn, error) { return d.Base.DialContext(ctx, network, addressOf(call.Instance())) }
-	done := sync.OnceFunc(func() { call.Done(lb.Outcome{Result: lb.Neutral}) })
+// connect returns a [*net.TCPConn] or a [*mtls.Conn].
+func (d *Dialer) connect(ctx context.Context, network, service string, i *registry.Instance) (net.Conn, error) {
+	connect := func() (net.Conn, error) { return d.Base.DialContext(ctx, network, addressOf(i)) }
 	id := mtls.IdentityOf(d.source)
-	if id == nil || !call.Instance().Identity {
-		raw, err := connect()
-		if err != nil {
-			return nil, err
-		}
-		return &serviceConn{raw.(*net.TCPConn), done}, nil
+	if id == nil || !i.Identity {
+		return connect()
 	}
 	conn, err := id.Dial(ctx, connect, service, mtls.HTTP1)
 	if err != nil {
 		return nil, err
 	}
-	return &secureConn{conn, done}, nil
+	return conn, nil
 }
 
 func addressOf(i *registry.Instance) string { return net.JoinHostPort(i.Address, strconv.Itoa(i.Port)) }
@@ -239,16 +265,3 @@ func addressOf(i *registry.Instance) string { return net.JoinHostPort(i.Address,
 // Close stops watching services. Subsequent dials to services fail with [lb.ErrClosed]. Existing
 // connections stay open.
 func (d *Dialer) Close() error { return d.balancer.Close() }
-
-// serviceConn is a connection to an instance. It embeds a [net.TCPConn], because libraries look for
-// methods such as CloseWrite and SyscallConn.
-type serviceConn struct {
-	*net.TCPConn
-	done func()
-}
-
-// Close closes the connection and tells the balancer.
-func (c *serviceConn) Close() error {
-	c.done()
-	return c.TCPConn.Close()
-}

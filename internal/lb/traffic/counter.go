@@ -28,6 +28,7 @@ type Try struct {
 
 	Policy *registry.Policy // by which the instance was chosen; can be nil
 	Pinned bool
+	Keyed  bool // whether a sticky key has decided the version
 }
 
 // NoInstance is the try of a call that has found no instance.
@@ -105,6 +106,7 @@ type tryKind struct {
 	result        api.Result
 	policy        uint64
 	pinned, retry bool
+	unkeyed       bool
 	stalled       bool
 }
 
@@ -112,7 +114,14 @@ func (t *Try) kind() tryKind {
 	if t.Policy == nil { // Nodes that know no policies would refuse the field retry.
 		return tryKind{result: t.Result}
 	}
-	return tryKind{result: t.Result, policy: t.Policy.ModifyIndex, pinned: t.Pinned, retry: t.Retry}
+	followsShares := !t.Pinned && !t.Retry
+	return tryKind{
+		result:  t.Result,
+		policy:  t.Policy.ModifyIndex,
+		pinned:  t.Pinned,
+		retry:   t.Retry,
+		unkeyed: followsShares && !t.Keyed && t.Policy.Rollouts.Running() != nil,
+	}
 }
 
 // counts counts calls or tries, and their latencies.
@@ -336,7 +345,7 @@ func (s *serviceCounts) takeReport() api.CallReport {
 		Encrypted: s.withIdentity && !s.withoutIdentity,
 	}
 	for k, tries := range s.tries {
-		r.Tries = append(r.Tries, api.TryReport{
+		report := api.TryReport{
 			Version:   shorten(k.version),
 			Result:    k.result,
 			Count:     tries.count,
@@ -345,7 +354,11 @@ func (s *serviceCounts) takeReport() api.CallReport {
 			Pinned:    k.pinned,
 			Retry:     k.retry,
 			Stalled:   k.stalled,
-		})
+		}
+		if k.unkeyed {
+			report.Unkeyed = tries.count
+		}
+		r.Tries = append(r.Tries, report)
 	}
 	s.usedAt = now
 	s.calls = counts{}

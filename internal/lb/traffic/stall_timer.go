@@ -26,9 +26,9 @@ func (c *Counter) StartStallTimer(service string, try Try) *StallTimer {
 	if c == nil || !followsShares || !inRollout {
 		return nil
 	}
-	key := tryKey{try.Instance.Version(), tryKind{
-		result: api.ResultCanceled, policy: try.Policy.ModifyIndex, stalled: true,
-	}}
+	try.Result = api.ResultCanceled
+	key := tryKey{try.Instance.Version(), try.kind()}
+	key.stalled = true
 	t := &StallTimer{}
 	t.timer = time.AfterFunc(callreport.StallTime, func() {
 		t.mu.Lock()
