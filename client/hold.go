@@ -10,7 +10,8 @@ import (
 )
 
 // HoldError indicates that an instance is not ready because its version has not passed a canary
-// rollout. The version is either still being evaluated or has been rejected. See
+// rollout. The version is either still being evaluated or has been rejected. A version that cannot
+// be rolled out, such as an empty one, counts as rejected. See
 // [Registration.AwaitReady].
 type HoldError struct {
 	Service string
@@ -25,8 +26,9 @@ type HoldError struct {
 	//   - Its version was rejected, but may be needed as a fallback because no accepted version has
 	//     a healthy instance. The fallback takes effect after [registry.RolloutGracePeriod].
 	//
-	// Even in these cases, Pending is false if the registry rejects the client's credentials,
-	// because the client can then no longer follow the rollout.
+	// Even in these cases, Pending is false if the rollout probably cannot reach a verdict, as when
+	// no sticky user is assigned to the canary. It is also false if the registry rejects the client's
+	// credentials, because the client can then no longer follow the rollout.
 	Pending bool
 
 	// Elapsed is the time spent evaluating the canary so far, and Duration is the configured length
@@ -40,7 +42,10 @@ type HoldError struct {
 // the same as long as the reason does.
 func (e *HoldError) Error() string {
 	text := fmt.Sprintf("%s %s is the canary and is waiting to be accepted or rejected", e.Service, e.Version)
-	if e.State == registry.RolloutRolledBack {
+	switch {
+	case registry.ValidateVersion(e.Version) != nil:
+		text = e.Service + " is treated as rejected, because its version cannot be rolled out"
+	case e.State == registry.RolloutRolledBack:
 		text = fmt.Sprintf("%s %s was rejected", e.Service, e.Version)
 	}
 	if e.detail == "" {
@@ -54,7 +59,7 @@ type holdState int
 
 const (
 	mayBeHeld holdState = iota // nothing has been read, or the version has no rollout yet
-	held                       // the version is the canary, or was rejected
+	isHeld                     // the version is the canary, or was rejected
 	notHeld                    // the version is accepted, or an exception applies; see [Registration.AwaitReady]
 )
 
@@ -90,7 +95,7 @@ func (h *hold) update(observed readinessState, problem error) {
 	case r.State.Accepted():
 		h.state = notHeld
 	default:
-		h.state = held
+		h.state = isHeld
 		h.reason = newHoldError(r, problem)
 	}
 }
@@ -98,16 +103,33 @@ func (h *hold) update(observed readinessState, problem error) {
 // readFailed records a failed read. An instance that is held stays held, but for a new reason.
 func (h *hold) readFailed(err error) {
 	h.noBaselineSince = time.Time{} // The baseline may be healthy again.
-	if h.state != held {
+	if h.state != isHeld {
 		return
 	}
 	reason := *h.reason // The application may still use the previous one.
-	reason.detail = "the registry is not responding, so the instance cannot become ready yet"
-	if apiclient.IsCredentialError(err) {
+	switch {
+	case apiclient.IsOutage(err):
+		reason.detail = outageDetail
+	case apiclient.IsCredentialError(err):
 		reason.Pending = false
 		reason.detail = "failed to read the rollout: " + err.Error()
+	default:
+		reason.detail = "the registry is refusing requests, so the instance cannot become ready yet"
 	}
 	h.reason = &reason
+}
+
+const outageDetail = "the registry is not responding, so the instance cannot become ready yet"
+
+// newOutageHoldError describes a hold that was found during an outage.
+func newOutageHoldError(own *registry.Instance, state registry.RolloutState) *HoldError {
+	return &HoldError{
+		Service: own.Service,
+		Version: own.Version(),
+		State:   state,
+		Pending: state == registry.RolloutRunning,
+		detail:  outageDetail,
+	}
 }
 
 // newHoldError describes a hold by a rollout that is running or was rolled back. problem is why
@@ -121,7 +143,7 @@ func newHoldError(r *api.Rollout, problem error) *HoldError {
 		// could wait forever for a process that is stuck.
 		e.detail = problem.Error()
 	case isRunning:
-		e.Pending = true
+		e.Pending = !r.Progress.NeedsOperator
 		e.Elapsed = time.Duration(r.Progress.Elapsed)
 		e.Duration = time.Duration(r.Progress.Duration)
 		e.detail = r.Warning

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/client/held"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
@@ -41,7 +43,7 @@ var (
 //
 // AwaitReady may also return nil during a registry outage (see below).
 //
-// If onWait is not nil, AwaitReady calls it at least every 4 seconds with the reason for the wait.
+// If onWait is not nil, AwaitReady calls it at least every 6 seconds with the reason for the wait.
 // onWait runs in the calling goroutine.
 //
 // # Rollouts
@@ -51,6 +53,8 @@ var (
 // share of the traffic, but are not ready. A rolling update therefore stops at the first instance
 // of a bad version. AwaitReady keeps waiting even after a rejection, because an operator can still
 // promote the version. While the instance is held back, onWait receives a [*HoldError].
+//
+// A version that is present but invalid, such as an empty one, is held back like a rejected version.
 //
 // An instance is not held back in the following cases:
 //
@@ -62,19 +66,23 @@ var (
 // # Registry outages
 //
 // If the registry has been down for 5 seconds, AwaitReady stops waiting and returns nil, because
-// callers may still have the instance in their caches. An authentication failure does not count as
-// an outage.
+// callers may still have the instance in their caches. The registry is down if no node can be
+// reached or none has a leader. It is not down if it refuses the instance, for example because it is
+// full or because authentication has failed.
 //
-// An outage must not let a bad version through, so AwaitReady keeps waiting in two cases:
+// An outage must not let a bad version through, so AwaitReady keeps waiting in these cases:
 //
-//   - The instance was already being held back.
+//   - The instance was already being held back. With [Config.CacheFile], this includes an earlier
+//     process of the same version that never became ready.
+//   - A node that still serves reads knows the version as the canary or as rejected.
 //   - The instance is registered with a version, but the client does not know yet whether a rollout
 //     is holding it back.
 func (r *Registration) AwaitReady(ctx context.Context, onWait func(reason error)) error {
 	ctx, release := r.owner.group.untilClosed(ctx)
 	defer release()
 
-	wait := readinessWait{registration: r, calls: r.owner.group.calls}
+	group := r.owner.group
+	wait := readinessWait{registration: r, calls: group.calls, logger: group.logger, records: group.holdRecords}
 	for start := time.Now(); !r.wasReady.Load(); {
 		if r.isClosed() {
 			return fmt.Errorf("wait for readiness: %w", errRegistrationClosed)
@@ -99,16 +107,23 @@ func (r *Registration) AwaitReady(ctx context.Context, onWait func(reason error)
 type readinessWait struct {
 	registration *Registration
 	calls        *apiclient.Client
+	logger       *slog.Logger
+	records      held.Records
+
 	outage       apiclient.OutageDetector
 	hold         hold
+	heldInOutage *HoldError // nil unless an outage before the registration has found a hold
+
+	hasWarnedOfRecord, hasCheckedVersion bool
 }
 
 // check returns why the instance is not ready, or nil if it is.
 func (w *readinessWait) check(ctx context.Context) error {
-	if status := w.registration.Status(); status.LastHeartbeat.IsZero() {
-		return w.checkUnregistered(status)
-	}
+	status := w.registration.Status()
 	own := w.registration.Instance()
+	if status.LastHeartbeat.IsZero() {
+		return w.checkUnregistered(ctx, &own, status.Err)
+	}
 	observed, err := w.read(ctx, &own)
 	isDown := w.outage.Observe(err)
 	if err != nil {
@@ -116,13 +131,14 @@ func (w *readinessWait) check(ctx context.Context) error {
 	} else {
 		err = observed.problem(&own)
 		w.hold.update(observed, err)
+		w.recordHold(ctx, &own)
 	}
 
 	// The registration may have started a rollout. So an outage ends the wait only if the instance
 	// has no version, or if a read has shown that it is not held.
 	isKnownNotHeld := w.hold.state == notHeld || !hasVersion(&own)
 	switch {
-	case w.hold.state == held:
+	case w.hold.state == isHeld:
 		return w.hold.reason
 	case isKnownNotHeld && (err == nil || isDown):
 		return nil
@@ -136,15 +152,51 @@ func (w *readinessWait) check(ctx context.Context) error {
 	}
 }
 
-// checkUnregistered is [readinessWait.check] before the first registration has succeeded.
-func (w *readinessWait) checkUnregistered(status Status) error {
-	if status.State == Retrying && w.outage.Observe(status.Err) {
-		return nil
+// recordHold remembers the result of a successful read for the next process.
+func (w *readinessWait) recordHold(ctx context.Context, own *registry.Instance) {
+	var err error
+	switch {
+	case !hasVersion(own):
+	case w.hold.state == isHeld:
+		err = w.records.Set(own, w.hold.reason.State)
+	case w.hold.state == notHeld:
+		err = w.records.Set(own, "")
 	}
-	if status.Err != nil {
-		return fmt.Errorf("%w: %w", errNotRegisteredYet, status.Err)
+	if err != nil && !w.hasWarnedOfRecord {
+		w.hasWarnedOfRecord = true
+		w.logger.WarnContext(ctx, "failed to record the hold in the cache directory", "error", err)
 	}
-	return errNotRegisteredYet
 }
 
-func hasVersion(i *registry.Instance) bool { return registry.ValidateVersion(i.Version()) == nil }
+// checkUnregistered is [readinessWait.check] before the first registration has succeeded. failure is
+// the error of its last try, or nil.
+func (w *readinessWait) checkUnregistered(ctx context.Context, own *registry.Instance, failure error) error {
+	if failure == nil {
+		return errNotRegisteredYet
+	}
+	cause := failure
+	if apiclient.IsOutage(failure) {
+		// A write can also get no response from a registry that is up, as when a quota closes its
+		// connection. A read that needs a leader tells the difference.
+		reading, cancel := context.WithTimeout(ctx, readyReadTimeout)
+		_, cause = apiclient.Do(reading, w.calls, apiclient.GetInstance(own.Service, own.ID))
+		cancel()
+	}
+	if !w.outage.Observe(cause) {
+		return fmt.Errorf("%w: %w", errNotRegisteredYet, failure)
+	}
+	if w.heldInOutage == nil {
+		state := held.DuringOutage(ctx, w.calls, w.records, own)
+		if state == "" {
+			return nil
+		}
+		w.heldInOutage = newOutageHoldError(own, state)
+	}
+	return w.heldInOutage
+}
+
+// hasVersion reports whether an instance has a version, which need not be valid.
+func hasVersion(i *registry.Instance) bool {
+	_, isPresent := i.Metadata["version"]
+	return isPresent
+}

@@ -23,6 +23,8 @@ type holdTest struct {
 	*testing.T
 	cluster      *testCluster
 	node         *testNode
+	version      string // of the instance new
+	config       func(*Config)
 	registration *Registration
 	result       chan error // of AwaitReady
 
@@ -32,7 +34,7 @@ type holdTest struct {
 
 func runHoldTest(t *testing.T, test func(*holdTest)) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &holdTest{T: t, cluster: newCluster(t, "c"), result: make(chan error, 1)}
+		h := &holdTest{T: t, cluster: newCluster(t, "c"), version: "2", result: make(chan error, 1)}
 		h.node = startNode(t, h.cluster)
 		h.cluster.write(operation.Register{Instance: instanceWithVersion("old", "1")})
 		h.setDuration(time.Hour)
@@ -42,6 +44,9 @@ func runHoldTest(t *testing.T, test func(*holdTest)) {
 
 func instanceWithVersion(id, version string) registry.Instance {
 	i := registry.Instance{Service: "payments", ID: id, Address: "127.0.0.1", Port: 80}
+	if id == "new" {
+		i.Port = 81
+	}
 	i.Metadata = map[string]string{"version": version}
 	return i.Normalize()
 }
@@ -66,7 +71,8 @@ func (h *holdTest) setMaintenance(enabled bool) {
 }
 
 func (h *holdTest) register() {
-	r, err := newClient(h.T, nil, h.node).Register(h.Context(), instanceWithVersion("new", "2"), InBackground())
+	c := newClient(h.T, h.config, h.node)
+	r, err := c.Register(h.Context(), instanceWithVersion("new", h.version), InBackground())
 	if err != nil {
 		h.Fatal(err)
 	}

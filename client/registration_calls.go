@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/client/held"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
@@ -34,6 +35,8 @@ type registrations struct {
 	tracer     callTracer
 	heartbeats *heartbeats
 	writeSlots chan struct{} // has an element for each write in the background
+
+	holdRecords held.Records // see [Registration.AwaitReady]
 
 	// written is told about each change of a service, so that the client reads its own writes.
 	written func(service, cluster string, index uint64)
@@ -61,6 +64,7 @@ func newRegistrations(c *Client) *registrations {
 		reportSoon: c.counter.ReportSoon,
 		owners:     map[api.InstanceName]*owner{},
 	}
+	g.holdRecords = held.RecordsBeside(c.config.CacheFile)
 	g.heartbeats = &heartbeats{
 		ctx:        c.ctx,
 		calls:      c.calls,

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +19,9 @@ import (
 // firstCallReport is the time from the first call to a service until the next report. The interval
 // doubles from there up to the one that the node asks for, or else [callreport.ReportInterval].
 const firstCallReport = 3 * time.Second
+
+// lastReportTimeout limits how long the last report may delay [Client.Close].
+const lastReportTimeout = time.Second
 
 // CallCounter implements [lb.Source]. Applications should use [Client.RecordCall] instead.
 func (c *Client) CallCounter() any {
@@ -56,6 +60,10 @@ func (c *Client) reportCalls(ctx context.Context) {
 	for {
 		select {
 		case <-ctx.Done():
+			// Otherwise a service that only short jobs call would look idle to its rollout.
+			last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastReportTimeout)
+			c.reportRollouts(last)
+			cancel()
 			return
 		case <-c.counter.ReportSoon:
 			reportSoon()
@@ -66,10 +74,10 @@ func (c *Client) reportCalls(ctx context.Context) {
 		case <-rolloutsDue:
 			// A large registry asks for rare reports, and a bad version would keep its share for
 			// several of them. So services with a running rollout are also reported in between.
-			c.sendReports(ctx, callReportRequests(c.counter.TakeRolloutReports(c.caller())))
+			c.reportRollouts(ctx)
 		case <-due:
 			requests := c.registrations.listenerReports()
-			requests = append(requests, callReportRequests(c.counter.TakeReports(c.caller()))...)
+			requests = append(requests, c.callReportRequests(c.counter.TakeReports(c.caller()))...)
 			if len(requests) > 0 {
 				maxInterval = c.sendReports(ctx, requests)
 			}
@@ -84,8 +92,20 @@ func (c *Client) reportCalls(ctx context.Context) {
 	}
 }
 
-// callReportRequests packs reports into requests of a size that a node accepts.
-func callReportRequests(reports []api.CallReport) (requests []apiclient.Call[api.HeartbeatResponse]) {
+// reportRollouts reports the calls to the services with a running rollout.
+func (c *Client) reportRollouts(ctx context.Context) {
+	c.sendReports(ctx, c.callReportRequests(c.counter.TakeRolloutReports(c.caller())))
+}
+
+// callReportRequests packs reports into requests that a node accepts.
+func (c *Client) callReportRequests(reports []api.CallReport) (requests []apiclient.Call[api.HeartbeatResponse]) {
+	if !c.reportsUnkeyed {
+		for _, r := range reports {
+			for n := range r.Tries {
+				r.Tries[n].Unkeyed = 0
+			}
+		}
+	}
 	for _, batch := range traffic.Requests(reports) {
 		requests = append(requests, apiclient.ReportCalls(batch...))
 	}
@@ -98,6 +118,9 @@ func (c *Client) sendReports(ctx context.Context, requests []apiclient.Call[api.
 	var requested time.Duration
 	for _, request := range requests {
 		response, err := apiclient.Do(ctx, c.calls, request)
+		if err == nil || errors.Is(err, registry.ErrInvalid) { // The cluster may have been replaced by an older one.
+			c.reportsUnkeyed = response.Body.AcceptsUnkeyed
+		}
 		if err != nil {
 			c.config.Logger.Debug("failed to send call report", "error", err)
 			return callreport.ReportInterval

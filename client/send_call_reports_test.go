@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
@@ -108,4 +109,61 @@ func TestCallerIsTheFirstRegisteredService(t *testing.T) {
 			}
 		})
 	}
+}
+
+// countTry counts a successful call to version 1 of payments.
+func countTry(c *Client, policy *registry.Policy, isKeyed bool) {
+	instance := instanceWithVersion("old", "1")
+	try := traffic.Try{Result: api.ResultSuccess, Instance: &instance, Policy: policy, Keyed: isKeyed}
+	traffic.CounterOf(c).AddTry("payments", try)
+	c.RecordCall("payments", 0, false)
+}
+
+func TestUnkeyedTriesAreSentOnlyToNodesThatAcceptThem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, newCluster(t, "c1"))
+		reports := make(chan api.CallReport)
+		responses := make(chan string)
+		n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+			var body api.HeartbeatRequest
+			if r.URL.Path != api.PathHeartbeats || json.Unmarshal(peekBody(r), &body) != nil {
+				return false
+			}
+			reports <- body.Calls[0]
+			if response := <-responses; response != "" {
+				_, _ = io.WriteString(w, response)
+			} else {
+				problem(w, api.CodeInvalidRequest)
+			}
+			return true
+		})
+		c := newClient(t, nil, n)
+		policy := &registry.Policy{ModifyIndex: 1, Rollouts: registry.Rollouts{{State: registry.RolloutRunning}}}
+		const old, current = `{"renewed": 0}`, `{"renewed": 0, "accepts_unkeyed": true}`
+		for n, step := range []struct {
+			isKeyed  bool
+			want     uint64
+			response string
+		}{{false, 0, old}, {false, 0, current}, {true, 0, current}, {false, 1, ""}, {false, 0, old}} {
+			countTry(c, policy, step.isKeyed)
+			if got := (<-reports).Tries[0].Unkeyed; got != step.want {
+				t.Errorf("report %d has %d unkeyed tries, want %d", n, got, step.want)
+			}
+			responses <- step.response
+		}
+	})
+}
+
+func TestCloseReportsTheLastCallsOfARollout(t *testing.T) {
+	runHoldTest(t, func(h *holdTest) {
+		h.register()
+		job := newClient(h.T, nil, h.node)
+		countTry(job, h.cluster.state().Policy("payments"), false)
+		_ = job.Close()
+		reader := newClient(h.T, nil, h.node)
+		calls, err := apiclient.Do(h.Context(), reader.calls, apiclient.ListCalls("payments", time.Minute))
+		if err != nil || len(calls.Body.Calls) != 1 {
+			t.Errorf("got %+v and the error %v, want the call", calls.Body, err)
+		}
+	})
 }

@@ -2,14 +2,13 @@ package proxy
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ipaddr"
 )
@@ -69,8 +68,7 @@ func (g *addressGuard) refresh(ctx context.Context) time.Duration {
 			"register it with a routable address (this machine's address is %s)", errProhibited, local)
 	}
 
-	isOutage := err != nil && !errors.Is(err, client.ErrUnauthorized)
-	if isOutage {
+	if apiclient.IsTemporary(err) {
 		return guardRetryInterval
 	}
 	return guardRefreshInterval

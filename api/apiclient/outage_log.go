@@ -75,8 +75,12 @@ func (o *outageLog) warn(ctx context.Context, err error, awaited recovery) {
 		o.awaited = awaited
 	}
 	o.mu.Unlock()
-	if isDue {
+	switch {
+	case !isDue:
+	case IsOutage(err):
 		o.log.WarnContext(ctx, "registry is unavailable", "error", err)
+	default:
+		o.log.WarnContext(ctx, "registry is refusing requests", "error", err)
 	}
 }
 

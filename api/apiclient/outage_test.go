@@ -1,6 +1,7 @@
 package apiclient
 
 import (
+	"context"
 	"errors"
 	"testing"
 	"testing/synctest"
@@ -30,5 +31,30 @@ func TestOnlyLastingFailuresAreAnOutage(t *testing.T) {
 				t.Errorf("%s: the registry counts as down: %t, want %t", name, wasDown, c.isDown)
 			}
 		})
+	}
+}
+
+func TestOutageIsNoNodeOrNoLeader(t *testing.T) {
+	fromNode := func(code api.Code) error { return api.NewProblem(code, "") }
+	fromBalancer := func(status int) error { return api.ParseProblem(status, []byte("<html>")) }
+	for _, test := range []struct {
+		errs              []error
+		isOutage, retries bool
+	}{
+		{[]error{
+			&UnreachableError{}, context.DeadlineExceeded, fromNode(api.CodeNoLeader), fromNode(api.CodeNotReady),
+			fromNode(api.CodeTimeout), fromBalancer(502), fromBalancer(503), fromBalancer(404),
+		}, true, true},
+		{[]error{fromNode(api.CodeOverloaded), fromNode(api.CodeRateLimited), fromBalancer(429)}, false, true},
+		{[]error{
+			nil, fromNode(api.CodeDiskFull), fromNode(api.CodeInternal), fromNode(api.CodeUnauthorized),
+			fromNode(api.CodeInstanceNotFound), fromBalancer(403), &TooLargeError{},
+		}, false, false},
+	} {
+		for _, err := range test.errs {
+			if IsOutage(err) != test.isOutage || IsTemporary(err) != test.retries {
+				t.Errorf("%v: IsOutage is %t, and IsTemporary is %t", err, IsOutage(err), IsTemporary(err))
+			}
+		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/client/held"
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
@@ -17,9 +18,9 @@ func (k *keeper) awaitReady(ctx context.Context) {
 		return // A process that was ready once is never held.
 	}
 	if k.Readiness.wasHeld() {
-		// This is a new registration, because the address changed during a hold. Until it has
-		// succeeded, AwaitReady knows nothing about the hold, and would return during a registry
-		// outage.
+		// The hold began before this registration, which may be for a new address. Until the
+		// registration has succeeded, AwaitReady may know nothing about the hold, and would return
+		// during a registry outage.
 		for !k.isRegistered() && concurrent.Sleep(ctx, startInterval) {
 		}
 	}
@@ -49,10 +50,18 @@ func (k *keeper) isRegistered() bool { return !k.registration.Status().LastHeart
 // that precedes the registration. Waiting out an outage would only make systemd kill an application
 // that its callers still have in their caches.
 func (k *keeper) markReadyOnOutage(ctx context.Context, err error) {
-	if ctx.Err() != nil || k.Readiness.wasHeld() { // An outage never ends a hold.
+	if ctx.Err() != nil || k.Readiness.hasStarted() || k.Readiness.wasHeld() { // An outage never ends a hold.
 		return
 	}
-	if k.outage.Observe(err) {
+	if !k.outage.Observe(err) {
+		return
+	}
+	own := k.Instance.Normalize()
+	state := held.DuringOutage(ctx, k.API, held.RecordsBeside(k.CacheFile), &own)
+	switch {
+	case state != "":
+		k.Readiness.reportWaiting(&client.HoldError{Service: own.Service, Version: own.Version(), State: state})
+	case ctx.Err() == nil:
 		k.Readiness.reportStarted()
 	}
 }

@@ -101,6 +101,9 @@ func (r *ReadinessReporter) setExtending(isWanted bool) {
 
 // adviceFor names the command that helps with a hold.
 func adviceFor(held *client.HoldError) string {
+	if registry.ValidateVersion(held.Version) != nil {
+		return "set the metadata key 'version' to the version of the application"
+	}
 	if held.State == registry.RolloutRunning {
 		return fmt.Sprintf("follow the rollout with 'muster rollout status %s %s'", held.Service, held.Version)
 	}

@@ -2,10 +2,13 @@ package process
 
 import (
 	"context"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/client/held"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
@@ -78,5 +81,31 @@ func TestOutageAfterAnAddressChangeDoesNotEndAHold(t *testing.T) {
 	case <-f.ready:
 		t.Error("the outage has ended the hold")
 	case <-time.After(10 * time.Second):
+	}
+}
+
+// Without a node, 'muster run' can't even find its address, so it never gets to a registration.
+func TestRecordOfAHoldIsUsedBeforeTheRegistration(t *testing.T) {
+	if testing.Short() {
+		t.Skip("an outage takes 5 s")
+	}
+	t.Parallel()
+	f := newFixture(t)
+	f.CacheFile = filepath.Join(t.TempDir(), "cache")
+	f.Instance.Metadata = map[string]string{"version": "2"}
+	must(t, held.RecordsBeside(f.CacheFile).Set(&f.Instance, registry.RolloutRolledBack))
+	f.OnRetry = func(error) {}
+	f.SetAddress = func(context.Context, *registry.Instance) error { return &apiclient.UnreachableError{} }
+	logged := make(chan string, 1)
+	f.Readiness.Log = func(line string) { logged <- line }
+	defer concurrent.Start(t.Context(), func(ctx context.Context) { KeepRegistered(ctx, f.Config) })()
+
+	select {
+	case <-f.ready:
+		t.Error("the rejected version is ready")
+	case line := <-logged:
+		if !strings.Contains(line, "web 2 was rejected") {
+			t.Errorf("got %q, want the rejection", line)
+		}
 	}
 }

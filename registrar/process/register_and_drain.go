@@ -33,6 +33,7 @@ import (
 type Config struct {
 	Client    *client.Client    // is not closed
 	API       *apiclient.Client // for single requests to the same cluster; is not closed
+	CacheFile string            // that of Client, or ""
 	Instance  registry.Instance
 	WatchPort bool // register only when the port accepts TCP connections, and report when it refuses them
 

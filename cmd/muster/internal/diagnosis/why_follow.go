@@ -185,8 +185,11 @@ func (f *follower) outageEvents(began time.Time, err error) []api.HistoryEvent {
 		return nil
 	}
 	f.isDown = true
-	problem := "the Muster cluster is unavailable: "
-	if errors.Is(err, api.ErrUnauthorized) {
+	problem := "cannot follow events: "
+	switch {
+	case apiclient.IsOutage(err):
+		problem = "the Muster cluster is unavailable: "
+	case errors.Is(err, api.ErrUnauthorized):
 		problem = "cannot follow events until you replace the rejected credentials: "
 	}
 	return f.clusterEvent(f.failingSince, problem+err.Error())

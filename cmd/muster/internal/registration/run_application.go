@@ -120,9 +120,11 @@ func (r *runFlags) newSDK(p *cli.Program, tracers trace.TracerProvider, log *slo
 		IdentityDir:     r.identity.Dir,
 		RejectPlaintext: r.forward != "" && !r.allowPlain,
 	}
-	if r.withProxy || r.withIdentity {
+	// A version needs the directory for the record of its hold.
+	if _, hasVersion := r.instance.Metadata["version"]; hasVersion || r.withProxy || r.withIdentity {
 		sidecar.UseCacheDirectory(p, &config)
 	}
+	r.proxy.CacheFile = config.CacheFile
 	apiclient.CommandOf(&config).PrintsRegistrationState = r.registers()
 	return p.Connection.SDKClient(config)
 }
@@ -218,6 +220,7 @@ func (r *runFlags) runRegistered(
 	config := process.Config{
 		Client:        sdk,
 		API:           apiClient,
+		CacheFile:     r.proxy.CacheFile,
 		Instance:      r.instance,
 		WatchPort:     r.watchPort,
 		Drain:         r.drain,
