@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"slices"
@@ -10,6 +11,7 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/registry"
 )
@@ -53,14 +55,39 @@ func (n *Node) SetHostMaintenance(
 		return result, fault.Unknown(err) // The write has succeeded.
 	}
 	var services []string
-	for _, i := range after.state.Txn().OnMachine(host.Key) {
+	instances := after.state.Txn().OnMachine(host.Key)
+	for _, i := range instances {
 		services = append(services, i.Service)
 	}
-	result = api.HostMaintenanceResponse{Host: host.Key, Index: after.Index(), Instances: len(services)}
+	result = api.HostMaintenanceResponse{
+		Host:       host.Key,
+		Index:      after.Index(),
+		Instances:  len(services),
+		Unaccepted: after.unacceptedVersions(instances),
+	}
 	if drain > 0 && m.Enabled {
 		result.DrainResult = n.drain(ctx, slices.Compact(services), result.Index, drain)
 	}
 	return result, nil
+}
+
+// unacceptedVersions returns [api.HostMaintenanceResponse.Unaccepted] for the instances of a host.
+func (v View) unacceptedVersions(instances []*registry.Instance) (versions []api.ServiceVersion) {
+	for _, i := range instances {
+		policy := v.state.Policy(i.Service)
+		switch {
+		case !eligible.AwaitsAcceptance(policy, i):
+		case eligible.Stale(policy, v.state.Service(i.Service).Instances())(i):
+		case v.node.allows(v.caller.withoutPublic(), auth.Read, i.Service):
+			versions = append(versions, api.ServiceVersion{Service: i.Service, Version: i.Version()})
+		default:
+			versions = append(versions, api.ServiceVersion{})
+		}
+	}
+	slices.SortFunc(versions, func(a, b api.ServiceVersion) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Version, b.Version))
+	})
+	return slices.Compact(versions)
 }
 
 // machineNamed returns the host with a name, or the caller's host for "". The name of a member

@@ -374,12 +374,73 @@ func TestPolicyFilesKeepAutomaticRollouts(t *testing.T) {
 	run(t, addr, "rollout status payments").wantError(exitNotFound, "disabled")
 }
 
-func TestRestoreWarnsThatItDisablesRollouts(t *testing.T) {
+func TestRestoreKeepsARejection(t *testing.T) {
 	addr, path := serveRollout(t), filepath.Join(t.TempDir(), "backup.snapshot")
+	run(t, addr, "rollout abort payments 2").wantSuccess()
 	run(t, addr, "snapshot save "+path).wantSuccess()
 	addr = serveCluster(t)
-	run(t, addr, "snapshot restore "+path).wantHint("automatic rollouts are now disabled for payments")
-	run(t, addr, "rollout status payments").wantError(exitNotFound, "disabled")
+	if r := run(t, addr, "snapshot restore "+path).wantSuccess(); r.stderr != "" {
+		t.Errorf("got the hints %q, want none", r.stderr)
+	}
+	run(t, addr, "rollout status payments 2").wantError(exitFailed, "rolled back")
+	run(t, addr, "rollout disable payments").wantError(exitConflict, "muster rollout promote payments 2")
+}
+
+func TestEndOfMaintenanceWaitsForTheVerdict(t *testing.T) {
+	for _, target := range []string{"payments v2", "--host 127.0.0.1"} {
+		for action, want := range map[string]int{"promote": exitOK, "abort": exitFailed} {
+			t.Run(target+" "+action, func(t *testing.T) {
+				t.Parallel()
+				addr := serveRollout(t)
+				run(t, addr, "maintenance "+target+" on").wantSuccess()
+				off := start(t, addr, "maintenance "+target+" off")
+				off.stdout.waitFor(t, "payments 2 is receiving")
+				run(t, addr, "rollout "+action+" payments 2").wantSuccess()
+				off.wantStatus(want)
+				if again := run(t, addr, "maintenance "+target+" off"); again.status != want {
+					t.Errorf("the second run has the exit status %d, want %d", again.status, want)
+				}
+				run(t, addr, "maintenance payments v1 off").wantSuccess()
+			})
+		}
+	}
+}
+
+func TestEndOfMaintenanceFailsWithoutEvidence(t *testing.T) {
+	addr := serveRollout(t)
+	run(t, addr, "register payments --address 127.0.0.2 --port 1 --id empty --meta version=").wantSuccess()
+	run(t, addr, "register payments --address 127.0.0.3 --port 1 --id new --meta version=3 --check-tcp").wantSuccess()
+	for line, want := range map[string]int{
+		"payments empty off": exitFailed, "--host 127.0.0.2 off": exitFailed,
+		"payments new off --timeout 1s": exitTimeout,
+	} {
+		if r := run(t, addr, "maintenance "+line); r.status != want {
+			t.Errorf("%s: got the exit status %d and %q, want %d", line, r.status, r.stderr, want)
+		}
+	}
+}
+
+func TestEndOfHostMaintenanceNeedsToReadTheRollout(t *testing.T) {
+	m := startSecureMesh(t)
+	m.operator("register shop --id old --address 127.0.0.1 --port 1 --meta version=1").wantSuccess()
+	m.operator("rollout enable shop").wantSuccess()
+	token := m.token("--write _hosts")
+	run(t, m.addr, "maintenance --host 127.0.0.1 off"+token).wantSuccess()
+	m.operator("register shop --id new --address 127.0.0.1 --port 2 --meta version=2").wantSuccess()
+	r := run(t, m.addr, "maintenance --host 127.0.0.1 off -o json"+token)
+	if r.status != exitDenied || strings.Contains(r.stdout+r.stderr, "shop") {
+		t.Errorf("got the exit status %d and %q, want a refusal without the name", r.status, r.stdout+r.stderr)
+	}
+}
+
+func TestDoctorNamesInstancesWithoutAValidVersion(t *testing.T) {
+	m := startSecureMesh(t)
+	m.operator("register shop --id old --address 127.0.0.1 --port 1 --meta version=1").wantSuccess()
+	m.operator("rollout enable shop").wantSuccess()
+	m.operator("register shop --id none --address 127.0.0.1 --port 2").wantSuccess()
+	m.operator("doctor").wantOutput("without a rollout: none")
+	m.operator("register shop --id empty --address 127.0.0.1 --port 3 --meta version=").wantSuccess()
+	m.operator("doctor").wantOutput("not printable: empty")
 }
 
 // Muster can't tell a machine that returns with an old version from going back on purpose.

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/cmd/muster/internal/release"
+	"github.com/musterhq/muster/internal/client/verdict"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
@@ -75,7 +76,7 @@ func (s *Samples) AwaitVerdict(ctx context.Context, version string, printLines f
 	if err != nil {
 		return err
 	}
-	if r, err = release.Follow(ctx, client, r, release.LogChanges(printLines)); err != nil {
+	if r, err = verdict.Follow(ctx, client, r, release.LogChanges(printLines)); err != nil {
 		return err
 	}
 	if !r.State.Accepted() {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
 )
@@ -90,11 +91,17 @@ func (s *survey) checkCalls() (f findings) {
 				fmt.Sprintf("Run 'muster calls %s' for details.", service.Service))
 		}
 	}
-	switch more := len(f) - maxNamedServices; {
-	case more > 0:
+	if more := len(f) - maxNamedServices; more > 0 {
 		f = f[:maxNamedServices]
 		f.add(Warning, "", fmt.Sprintf("additional services with failures: %d", more),
 			"Run 'muster calls' for the full list.")
+	}
+	switch {
+	case len(s.calls.IncompleteNodes) > 0:
+		f.add(Warning, "", "call statistics are incomplete, because there is no room for all reports on "+
+			strings.Join(s.calls.IncompleteNodes, ", "),
+			"This check, 'muster calls' and the dashboard can miss failing services. Rollouts and incidents "+
+				"still count every call, so use 'muster why' or the metrics of the proxies.")
 	case len(f) == 0 && len(s.calls.MissingNodes) > 0:
 		return skip("missing call reports from " + strings.Join(s.calls.MissingNodes, ", "))
 	case len(s.calls.Services) == 0:
@@ -125,6 +132,7 @@ func (s *survey) checkSplits() (f findings) {
 		}
 		report(rolloutProblem(p, s.instances[p.Service], s.running[p.Service]))
 		report(rejectedInstances(p, s.instances[p.Service]))
+		report(versionProblem(p, s.instances[p.Service]))
 	}
 	if more := len(f) - maxNamedServices; more > 0 {
 		f = f[:maxNamedServices]
@@ -190,4 +198,31 @@ func rejectedInstances(p *registry.Policy, instances []*registry.Instance) (prob
 	return "instances of a rejected version are running but receive no traffic: " + listOf(names),
 		fmt.Sprintf("Stop these instances, or redeploy them with a working version. If the rollback was a "+
 			"mistake, run 'muster rollout retry %s %s'.", p.Service, escape.Line(version))
+}
+
+// versionProblem returns empty strings unless running instances escape the automatic rollouts of their
+// service, or can't pass them.
+func versionProblem(p *registry.Policy, instances []*registry.Instance) (problem, advice string) {
+	var invalid, missing []string
+	hasVersions := false
+	for _, i := range instances {
+		switch {
+		case i.Expired, sitecopy.Site(i.ID) != "", p.RolloutDuration() == 0:
+		case eligible.VersionProblem(p, i) != nil:
+			invalid = append(invalid, i.ID)
+		case i.Version() == "":
+			missing = append(missing, i.ID)
+		default:
+			hasVersions = true
+		}
+	}
+	advice = "Set the metadata key 'version' of these instances to the version of the application."
+	switch {
+	case len(invalid) > 0:
+		return "instances are treated as rejected, because their version is empty, too long or not printable: " +
+			listOf(invalid), advice
+	case len(missing) > 0 && hasVersions:
+		return "instances without a version receive traffic without a rollout: " + listOf(missing), advice
+	}
+	return "", ""
 }

@@ -184,7 +184,7 @@ func (s *survey) readPolicies(ctx context.Context) (err error) {
 	s.instances = map[string][]*registry.Instance{}
 	s.running = map[string]api.Rollout{}
 	for _, p := range s.policies.Policies {
-		if len(p.Rollouts) == 0 {
+		if p.RolloutDuration() == 0 {
 			continue
 		}
 		found, err := get(ctx, s.client, apiclient.Discover(p.Service, apiclient.Query{Status: registry.StatusAny}))

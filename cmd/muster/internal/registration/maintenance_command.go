@@ -1,6 +1,7 @@
 package registration
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/cmd/muster/internal/release"
+	"github.com/musterhq/muster/internal/client/verdict"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
 )
@@ -26,6 +29,10 @@ no arguments, the command lists all instances and hosts that are in maintenance.
 
 An instance stays in maintenance when its application restarts, provided that it registers again within 24 hours. You
 can turn maintenance off even while the instance is not registered.
+
+Maintenance ends immediately. However, if the service has automatic rollouts and the instance's version is not accepted
+yet, 'off' then waits for the verdict like 'muster rollout status', and exits with status 1 if the version is rejected.
+This stops a deploy loop at the first instance of a bad version.
 
 With --host, maintenance applies to every instance at that address, including any that register later, and lasts
 until you turn it off. After updating a host, the command waits for clients to acknowledge the change; --drain limits
@@ -60,24 +67,9 @@ this wait. To use --host, your token must have write permission on the reserved 
 			}
 			m := registry.Maintenance{Enabled: enabled, Reason: reason}
 			if host != "" {
-				p.Connection.Timeout += drain
-				show := func(r apiclient.Response[api.HostMaintenanceResponse]) string {
-					if enabled && r.Body.Instances == 0 {
-						p.Hintf("warning: no instance is registered at this address; " +
-							"host names are not resolved, so use the address shown by 'muster discover'")
-					}
-					instances := cli.CountOf(r.Body.Instances, "instance")
-					return fmt.Sprintf("host maintenance is now %s for %s at %s (index %d)\n%s",
-						last, instances, r.Body.Host, r.Body.Index, cli.ShowDrain(r.Body.DrainResult))
-				}
-				call := apiclient.SetHostMaintenance(strings.Trim(host, "[]"), m, drain)
-				return cli.Send(cmd.Context(), p, call, show)
+				return setHostMaintenance(cmd.Context(), p, strings.Trim(host, "[]"), m, drain)
 			}
-			if site := sitecopy.Site(args[1]); site != "" && enabled {
-				p.Hintf("warning: this instance was copied from site %s; maintenance stays on "+
-					"until you turn it off, even across future failovers", site)
-			}
-			return cli.Send(cmd.Context(), p, apiclient.SetMaintenance(args[0], args[1], m), showStatus)
+			return setMaintenance(cmd.Context(), p, args[0], args[1], m)
 		},
 	}
 	cmd.Flags().StringVar(&reason, "reason", "", "reason for enabling maintenance")
@@ -86,6 +78,67 @@ this wait. To use --host, your token must have write permission on the reserved 
 	cmd.Flags().DurationVar(&drain, "drain", 5*time.Second,
 		"how long to wait for clients to acknowledge the change (requires --host)")
 	return cmd
+}
+
+func setMaintenance(ctx context.Context, p *cli.Program, service, id string, m registry.Maintenance) error {
+	if site := sitecopy.Site(id); site != "" && m.Enabled {
+		p.Hintf("warning: this instance was copied from site %s; maintenance stays on "+
+			"until you turn it off, even across future failovers", site)
+	}
+	var i registry.Instance
+	call := apiclient.SetMaintenance(service, id, m)
+	err := cli.Send(ctx, p, call, func(r apiclient.Response[registry.Instance]) string {
+		i = r.Body
+		return showStatus(r)
+	})
+	if err != nil || m.Enabled {
+		return err
+	}
+	client, err := p.Connection.Client()
+	if err != nil {
+		return err
+	}
+	switch isNeeded, err := verdict.IsNeeded(ctx, client, &i); {
+	case err != nil:
+		return fmt.Errorf("maintenance has ended, but the rollout of the instance's version could not be read: %w", err)
+	case isNeeded:
+		return release.AwaitAcceptance(ctx, p, i.Service, i.Version())
+	}
+	return nil
+}
+
+func setHostMaintenance(
+	ctx context.Context, p *cli.Program, host string, m registry.Maintenance, drain time.Duration,
+) error {
+	p.Connection.Timeout += drain
+	r, err := cli.Fetch(ctx, &p.Connection, apiclient.SetHostMaintenance(host, m, drain))
+	p.Connection.Timeout -= drain
+	if err != nil {
+		return err
+	}
+	state := "off"
+	if m.Enabled {
+		state = "on"
+	}
+	if m.Enabled && r.Instances == 0 {
+		p.Hintf("warning: no instance is registered at this address; " +
+			"host names are not resolved, so use the address shown by 'muster discover'")
+	}
+	text := fmt.Sprintf("host maintenance is now %s for %s at %s (index %d)\n%s",
+		state, cli.CountOf(r.Instances, "instance"), r.Host, r.Index, cli.ShowDrain(r.DrainResult))
+	if err := p.Print(r, text); err != nil {
+		return err
+	}
+	for _, v := range r.Unaccepted {
+		if v.Service == "" {
+			return fmt.Errorf("%w: maintenance has ended, but this host runs a version that is not accepted; "+
+				"to wait for its verdict, use a token that may read all services on the host", api.ErrForbidden)
+		}
+		if err := release.AwaitAcceptance(ctx, p, v.Service, v.Version); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func showMaintenance(response apiclient.Response[api.MaintenanceList]) string {

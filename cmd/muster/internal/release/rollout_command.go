@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -12,6 +13,7 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -69,7 +71,12 @@ The command sets auto_rollout in the service's policy. It fails if the service h
 
 func hintBeforeEnabling(p *cli.Program, s cli.Service) {
 	_, hasUnversioned := s.Healthy[""]
+	enabled := &registry.Policy{AutoRollout: new(registry.Duration(registry.DefaultRolloutDuration))}
+	hasInvalidVersion := func(i *registry.Instance) bool { return eligible.VersionProblem(enabled, i) != nil }
 	switch {
+	case slices.ContainsFunc(s.Instances, hasInvalidVersion):
+		p.Hintf("warning: instances whose version is empty, too long or not printable will be treated as rejected; " +
+			"register them with --meta version=VERSION")
 	case len(s.Healthy) == 0:
 		p.Hintf("warning: %s has no instances, so its first version will be accepted without a canary rollout",
 			s.Policy.Service)
@@ -89,8 +96,8 @@ func rolloutDisable(p *cli.Program) *cobra.Command {
 		Long: `Disable automatic rollouts. This ends any rollout in progress and discards the record of which versions
 were accepted or rejected.
 
-Afterward, all healthy instances receive traffic, even those running a rejected version. Instances no longer wait for
-their version to be accepted before they report that they are ready.`,
+Afterward, all healthy instances receive traffic, and no longer wait for their version to be accepted before they report
+that they are ready. The command therefore fails while a rejected version is running; stop it or promote it first.`,
 		Args:              cli.ExactArgs("SERVICE"),
 		ValidArgsFunction: p.CompleteService,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -110,7 +117,7 @@ func disableRollouts(ctx context.Context, p *cli.Program, s cli.Service) error {
 		return p.Print(s.Policy, text)
 	}
 	for _, r := range s.Policy.Rollouts {
-		if !r.State.Accepted() && s.Healthy[r.Version] > 0 {
+		if r.State == registry.RolloutRunning && s.Healthy[r.Version] > 0 {
 			p.Hintf("warning: version %q has not passed a rollout, "+
 				"but its traffic will no longer be limited", r.Version)
 		}
@@ -162,8 +169,9 @@ func rolloutStatus(p *cli.Program) *cobra.Command {
 given, follow the latest rollout. The command is read-only, so interrupting it does not affect the rollout.
 
 The command first waits for the version to have a healthy instance. If the version was accepted earlier, the command
-exits as soon as it finds such an instance. --timeout limits only this initial wait. Once the rollout is running, the
-command waits indefinitely. Both waits continue during a cluster outage.
+exits as soon as it finds such an instance. --timeout limits only this wait, which starts again if all instances of the
+canary are stopped. While the rollout is running, the command waits indefinitely. Both waits continue during a cluster
+outage.
 
 The exit status is 0 if the version is accepted, 1 if it is rejected, 3 if automatic rollouts are disabled, and 8 if the
 command times out or is interrupted.
@@ -185,60 +193,32 @@ status 0, regardless of the rollout's state.`,
 	}
 }
 
-// withExitStatus reserves [cli.ExitFailed] for a rejected version, because a deploy script stops
-// the new instances when it sees that status. An interruption, or any other error that would have
-// that status, gets [cli.ExitTimeout] instead.
-func withExitStatus(ctx context.Context, err error) error {
-	_, isRejected := errors.AsType[rejectedError](err)
-	switch {
-	case err == nil, isRejected:
-		return err
-	case ctx.Err() != nil:
-		err = errors.New("interrupted before the version was accepted or rejected; the rollout is not affected")
-		return cli.WithStatus(cli.ExitTimeout, err)
-	case cli.ExitStatus(err) == cli.ExitFailed:
-		return cli.WithStatus(cli.ExitTimeout, err)
-	default:
-		return err
-	}
-}
-
-// rejectedError is the verdict on a version that was rolled back.
-type rejectedError string
-
-func (e rejectedError) Error() string { return string(e) }
-
 // showStatus implements 'muster rollout status'. args holds the service, and optionally a version.
 func showStatus(ctx context.Context, p *cli.Program, args []string) error {
-	if len(args) == 2 {
-		r, err := awaitRollout(ctx, p, args[0], args[1])
-		if err != nil {
+	if len(args) == 1 {
+		latest, err := cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(args[0], ""))
+		switch {
+		case err != nil:
 			return err
+		case p.Connection.Format.Value != cli.FormatTable:
+			return p.Print(latest, "")
+		case latest.State != registry.RolloutRunning:
+			newDisplay(p)(latest)
+			return showVerdict(ctx, p, latest)
 		}
-		return awaitVerdict(ctx, p, r)
+		args = append(args, latest.Version)
 	}
-	latest, err := cli.Fetch(ctx, &p.Connection, apiclient.GetRollout(args[0], ""))
-	switch {
-	case err != nil:
-		return err
-	case p.Connection.Format.Value != cli.FormatTable:
-		return p.Print(latest, "")
-	}
-	return awaitVerdict(ctx, p, latest)
-}
-
-// awaitVerdict shows a rollout until it ends, and returns nil if its version is accepted.
-func awaitVerdict(ctx context.Context, p *cli.Program, r api.Rollout) error {
-	err := p.WithClient(func(client *apiclient.Client) (err error) {
-		r, err = Follow(ctx, client, r, newDisplay(p))
-		return err
-	})
+	r, err := awaitVerdict(ctx, p, args[0], args[1])
 	if err != nil {
 		return err
 	}
+	return showVerdict(ctx, p, r)
+}
+
+// showVerdict returns nil if the version of a rollout that has ended is accepted.
+func showVerdict(ctx context.Context, p *cli.Program, r api.Rollout) error {
 	if !r.State.Accepted() {
-		hint := fmt.Sprintf("to try this version again, run 'muster rollout retry %s %s'", r.Service, r.Version)
-		return errors.Join(p.Print(r, ""), rejectedError(Verdict(r)+paragraph(hint)))
+		return errors.Join(p.Print(r, ""), rejection(r))
 	}
 	// A version can pass with one broken instance, because callers avoid that instance. RecentCalls
 	// is called only for the hint that it prints about such instances.

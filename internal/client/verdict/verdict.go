@@ -1,0 +1,122 @@
+// Package verdict waits for the verdict of a rollout, for the commands that must not succeed before
+// a version is accepted.
+package verdict
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/registry/eligible"
+	"github.com/musterhq/muster/registry"
+)
+
+const (
+	pollInterval = time.Second
+	pollTimeout  = 10 * time.Second
+)
+
+// ErrNoInstance means that a version has no healthy instance.
+var ErrNoInstance = errors.New("no healthy instance")
+
+// IsNeeded reports whether an instance that has left maintenance still needs a verdict that accepts
+// its version.
+func IsNeeded(ctx context.Context, client *apiclient.Client, i *registry.Instance) (bool, error) {
+	if _, hasVersion := i.Metadata["version"]; !hasVersion {
+		return false, nil
+	}
+	response, err := apiclient.Retry(ctx, client, apiclient.GetPolicy(i.Service, apiclient.Query{Linearizable: true}))
+	if errors.Is(err, registry.ErrPolicyNotFound) {
+		return false, nil
+	}
+	return eligible.AwaitsAcceptance(&response.Body, i), err
+}
+
+// Waiter waits for verdicts.
+type Waiter struct {
+	Client  *apiclient.Client
+	Timeout time.Duration // limits each wait for a healthy instance
+
+	// OnWait gets the reason whenever a poll has found no rollout to follow: [ErrNoInstance], or the
+	// temporary error of a request.
+	OnWait func(reason error)
+
+	Show func(api.Rollout) // see [Follow]
+}
+
+// Await returns the rollout of a version once that has a verdict. If the canary is stopped before,
+// Await waits for it to return.
+func (w Waiter) Await(ctx context.Context, service, version string) (api.Rollout, error) {
+	if err := registry.ValidateVersion(version); err != nil {
+		return api.Rollout{}, err
+	}
+	for {
+		r, err := w.awaitRollout(ctx, service, version)
+		if err != nil {
+			return r, err
+		}
+		if r, err = Follow(ctx, w.Client, r, w.Show); !errors.Is(err, registry.ErrRolloutNotFound) {
+			return r, err
+		}
+	}
+}
+
+// awaitRollout waits for a version to have a rollout, also through an outage of the cluster. A
+// version that was accepted earlier must also have a healthy instance. Otherwise, a script that goes
+// back to a version that no longer starts would see a success, and go on to replace every instance.
+func (w Waiter) awaitRollout(ctx context.Context, service, version string) (api.Rollout, error) {
+	deadline := time.Now().Add(w.Timeout)
+	for {
+		r, err := poll(ctx, w.Client, service, version, min(w.Timeout, pollTimeout))
+		isAcceptedButDown := r.State.Accepted() && r.Healthy == 0
+		if errors.Is(err, registry.ErrRolloutNotFound) || isAcceptedButDown {
+			err = ErrNoInstance
+		} else if !apiclient.IsTemporary(err) || ctx.Err() != nil {
+			return r, err
+		}
+		w.OnWait(err)
+		if time.Now().After(deadline) {
+			return r, err
+		}
+		concurrent.Sleep(ctx, pollInterval) // After Ctrl-C, the next request fails.
+	}
+}
+
+// poll requests the rollout of a version once.
+func poll(
+	ctx context.Context, client *apiclient.Client, service, version string, timeout time.Duration,
+) (api.Rollout, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	response, err := apiclient.Do(ctx, client, apiclient.GetRollout(service, version))
+	return response.Body, err
+}
+
+// Follow calls show with the progress of a rollout until its version has a verdict, and returns the
+// last known record. It waits through an outage of the cluster, because the rollout continues
+// afterwards.
+func Follow(ctx context.Context, client *apiclient.Client, r api.Rollout, show func(api.Rollout)) (api.Rollout, error) {
+	show(r)
+	for r.State == registry.RolloutRunning {
+		if !concurrent.Sleep(ctx, pollInterval) {
+			return r, ctx.Err()
+		}
+		latest, err := poll(ctx, client, r.Service, r.Version, pollTimeout)
+		wasForgotten := errors.Is(err, registry.ErrRolloutNotFound) || errors.Is(err, registry.ErrPolicyNotFound)
+		switch {
+		case err == nil:
+			r = latest
+		case wasForgotten, apiclient.IsCredentialError(err), ctx.Err() != nil:
+			return r, err
+		case apiclient.IsOutage(err):
+			r.Warning = "the cluster is unreachable or has no leader"
+		default:
+			r.Warning = "the cluster is refusing requests for the progress"
+		}
+		show(r)
+	}
+	return r, nil
+}
