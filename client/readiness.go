@@ -178,6 +178,7 @@ func (w *readinessWait) checkUnregistered(ctx context.Context, own *registry.Ins
 	if apiclient.IsOutage(failure) {
 		// A write can also get no response from a registry that is up, as when a quota closes its
 		// connection. A read that needs a leader tells the difference.
+		w.outage.Observe(failure) // The outage, if it is one, has begun before that read times out.
 		reading, cancel := context.WithTimeout(ctx, readyReadTimeout)
 		_, cause = apiclient.Do(reading, w.calls, apiclient.GetInstance(own.Service, own.ID))
 		cancel()

@@ -120,7 +120,7 @@ func TestInvalidVersionIsHeldLikeARejectedOne(t *testing.T) {
 			h.version = version
 			h.start()
 			h.wantHeld(time.Minute, registry.RolloutRolledBack, false)
-			if reason := h.wantWaiting(0).Error(); !strings.Contains(reason, "version: must") {
+			if reason := h.wantWaiting(0).Error(); !strings.Contains(reason, "rolled out: version: ") {
 				t.Errorf("the reason is %q, want that it names the rule", reason)
 			}
 			h.cluster.remove("payments", "old")

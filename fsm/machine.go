@@ -241,6 +241,8 @@ func (t *txn) apply(e *logEntry) []any {
 
 // follows reports whether the rules of a command version apply. They do from the first entry with
 // that version on, which only a cluster whose nodes all know the rules can write.
+//
+//nolint:unparam // Each rule names its version.
 func (t *txn) follows(version int) bool { return t.state.Commands >= version }
 
 // revision returns the index and the time of the entry that is being applied.

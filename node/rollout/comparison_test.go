@@ -8,7 +8,9 @@ import (
 )
 
 func healthyReading(canary, baseline tries, share float64) reading {
-	return reading{tries: sides{canary, baseline}, canary: healthy, baselineHealthy: true, share: share, isComplete: true}
+	return reading{
+		tries: sides{canary, baseline}, canary: healthy, baselineHealthy: true, share: share, isComplete: true,
+	}
 }
 
 func mixed(count, failed float64) tries {

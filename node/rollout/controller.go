@@ -59,18 +59,21 @@ func (c *Controller) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	var lastTerm uint64
+	var electedAt time.Time
 	for concurrent.SleepAligned(ctx, pollInterval) {
 		term := c.config.LeaderTerm()
 		if term == 0 {
 			continue
 		}
-		isNewLeader := term != lastTerm
-		lastTerm = term
+		if term != lastTerm {
+			lastTerm = term
+			electedAt = time.Now()
+		}
 		for p := range c.config.State().Policies() {
 			if p.Rollouts.Running() == nil {
 				continue
 			}
-			if r := c.addRun(p, term, isNewLeader); r != nil {
+			if r := c.addRun(p, term, electedAt); r != nil {
 				running.Go(func() { c.evaluate(ctx, r) })
 			}
 		}
@@ -78,8 +81,7 @@ func (c *Controller) Run(ctx context.Context) {
 }
 
 // addRun creates the run for the running rollout of a policy, or returns nil if it already has one.
-// isInherited means that the rollout began under an earlier leader.
-func (c *Controller) addRun(p *registry.Policy, term uint64, isInherited bool) *run {
+func (c *Controller) addRun(p *registry.Policy, term uint64, electedAt time.Time) *run {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r := c.runs[p.Service]; r != nil && r.isFor(p, term) {
@@ -87,9 +89,7 @@ func (c *Controller) addRun(p *registry.Policy, term uint64, isInherited bool) *
 	}
 	canary := p.Rollouts.Running()
 	r := &run{service: p.Service, version: canary.Version, id: canary.ID, term: term, crashes: newCrashDetector()}
-	if isInherited {
-		r.crashes.onlyExitsUntil = time.Now().Add(registry.RolloutGracePeriod)
-	}
+	r.crashes.onlyExitsUntil = electedAt.Add(registry.RolloutGracePeriod)
 	c.runs[p.Service] = r
 	return r
 }

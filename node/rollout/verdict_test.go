@@ -392,7 +392,7 @@ func TestVerdicts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t)
-				time.Sleep(5 * time.Second) // Otherwise the leader takes the rollout for one of its predecessor.
+				time.Sleep(35 * time.Second) // A new leader would not count all crashes.
 				seconds, warnings := test.run(c)
 				r := c.rollout("new")
 				if r.State != test.state || r.Reason.Code != test.code || seconds != test.seconds {
