@@ -18,6 +18,7 @@ Tests:
   releases        roll out good, failing and slow versions under load; kill the leader or all nodes in each step
   recipes         run the recipes of the release guide at the default timeouts of Muster and of each tool; needs root
   rollouts        simulate the verdicts of muster rollout: ROLLOUTS=1000 in each scenario
+  deploys         simulate deploys with random callers and faults, and count the false claims: DEPLOYS=10000
   health-checks   test health checks under faults, and measure their cost: CHECKS=300 seconds each, TARGETS=10000
   corruption      flip bits in the files of a stopped node, or truncate them: CORRUPTIONS=300
   watch-replay    compare watchers with the log in random schedules: REPLAYS=10000
@@ -71,6 +72,9 @@ recipes)
 	;;
 rollouts)
 	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./node/rollout
+	;;
+deploys)
+	GOGC=400 MUSTER_DEPLOYS=${DEPLOYS:-10000} long_test test 3h ./deploys
 	;;
 mesh)
 	MUSTER_MESH=${INSTANCES:-20} long_test test 1h -bench . ./mesh
