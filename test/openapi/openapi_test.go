@@ -65,7 +65,7 @@ func (c client) tryRollouts() {
 	const policy, rollout, canary = "/v1/policies/shop", "/v1/rollouts/shop", `{"version": "2"}`
 	start := func(version string) {
 		c.call(201, "PUT /v1/services/shop/instances/v"+version,
-			`{"address": "127.0.0.2", "port": 1, "metadata": {"version": "`+version+`"}}`)
+			`{"address": "127.0.0.2", "port": `+version+`, "metadata": {"version": "`+version+`"}}`)
 	}
 	c.call(404, "GET "+rollout, "")
 	start("1")

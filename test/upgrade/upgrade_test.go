@@ -18,8 +18,44 @@ import (
 // request is sent to one node, because a command would move on to another node after a refusal.
 type request struct{ method, path, body string }
 
-// newFeatures has a write for each command version after the first. Add one with each new version.
+// newFeatures has the writes that need a command version after the first.
 var newFeatures = map[int]request{}
+
+// newRules has a check for each command version that has changed the result of an existing write. It reports whether
+// a node follows the new rules, and fails the test if a write that has to work does not.
+var newRules = map[int]func(*upgrade, *testcluster.Process) bool{2: (*upgrade).keepsARejection}
+
+// keepsARejection disables the rollouts of a service while its rejected version runs.
+func (u *upgrade) keepsARejection(p *testcluster.Process) bool {
+	u.Helper()
+	u.churned++
+	service := fmt.Sprint("rules-", u.churned)
+	instance := func(version string) request {
+		body := fmt.Sprintf(`{"address": "127.0.0.1", "port": %s, "metadata": {"version": %[1]q}}`, version)
+		return request{http.MethodPut, api.PathInstance(service, version), body}
+	}
+	send := func(r request) int {
+		response, err := testcluster.Do(u.Context(), r.method, p.HTTP+r.path, r.body)
+		must(u.T, err)
+		return response.Status
+	}
+	for _, r := range []request{
+		instance("1"), {http.MethodPut, api.PathPolicy(service), `{"auto_rollout": "1h"}`},
+		instance("2"), {http.MethodPost, api.PathRollout(service) + "/abort", `{"version": "2"}`},
+	} {
+		if status := send(r); status >= http.StatusMultipleChoices {
+			u.Fatalf("%v at %s: status %d", r, p.Name, status)
+		}
+	}
+	status := send(request{http.MethodPut, api.PathPolicy(service), `{"auto_rollout": "0s"}`})
+	if status != http.StatusOK && status != http.StatusConflict {
+		u.Fatalf("disabling the rollouts at %s: status %d", p.Name, status)
+	}
+	for _, version := range []string{"1", "2"} { // The doctor would report the rejected version.
+		send(request{http.MethodDelete, api.PathInstance(service, version), ""})
+	}
+	return status == http.StatusConflict
+}
 
 // upgrade is a secure cluster with clients of both versions.
 type upgrade struct {
@@ -210,10 +246,23 @@ func (u *upgrade) wantIntruderRefused() {
 	})
 }
 
-// tryFeatures sends the writes that the old version lacks to upgraded nodes. They are allowed only some seconds
-// after the last node was upgraded.
+// tryFeatures sends the writes that the old version lacks to upgraded nodes, and checks the new rules. Both apply
+// only some seconds after the last node was upgraded.
 func (u *upgrade) tryFeatures(allowed bool, nodes ...*testcluster.Process) {
 	u.Helper()
+	for commandVersion, follows := range newRules {
+		if commandVersion <= u.older.commandVersion {
+			continue
+		}
+		for _, p := range nodes {
+			testutil.Eventually(u, time.Minute, func() error {
+				if follows(u, p) != allowed {
+					return fmt.Errorf("%s follows the rules of version %d: %t", p.Name, commandVersion, !allowed)
+				}
+				return nil
+			})
+		}
+	}
 	for commandVersion, r := range newFeatures {
 		if commandVersion <= u.older.commandVersion {
 			continue
