@@ -131,16 +131,13 @@ func (c *Controller) evaluate(ctx context.Context, r *run) {
 		j.duration = p.RolloutDuration()
 		j.add(next)
 
-		v := j.decide()
-		if v.endsRollout() {
-			c.commit(ctx, r, fsm.DecideRollout{State: v.state, Reason: v.reason})
-			continue
-		}
-		c.publish(r, j.progress())
 		isCapped := p.Rollouts.Running().Cap > 0
-		if wantsCap := j.wantsCap(isCapped); wantsCap != isCapped {
+		if v := j.decide(); v.endsRollout() {
+			c.commit(ctx, r, fsm.DecideRollout{State: v.state, Reason: v.reason})
+		} else if wantsCap := j.wantsCap(isCapped); wantsCap != isCapped {
 			c.commit(ctx, r, fsm.DecideRollout{State: registry.RolloutRunning, Capped: wantsCap})
 		}
+		c.publish(r, j.progress()) // only now, so that a rollout with a verdict never shows an obstacle
 	}
 }
 
