@@ -62,6 +62,9 @@ func readStaged(t *txn, checksum []byte) (store.State, error) {
 	loader := state.Loader()
 	rollouts := newRolloutRestore(state.Registry, t.revision())
 	loader.Registry.Visit = func(i *registry.Instance) {
+		if t.follows(2) && rollouts.isOutdated(i) {
+			return
+		}
 		rollouts.addInstance(i)
 		resetRestoredInstance(i, e.index)
 		txn.Restore(i)

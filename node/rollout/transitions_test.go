@@ -280,6 +280,15 @@ func TestTransitions(t *testing.T) {
 			c.register("3")
 			c.want(first + "2:rolled_back/aborted 3:running/5%")
 		},
+		"a restore does not give the old version to a process that has replaced it": func(c *cluster) {
+			backup := c.backup()
+			i := instanceOf("2")
+			i.ID, i.Lease = "1.a", &registry.Lease{TTL: registry.Duration(time.Hour)}
+			c.must(send(c, apiclient.Register(i)))
+			c.restore(backup)
+			c.wantError(send(c, apiclient.GetInstance(service, "1.a")), registry.ErrInstanceNotFound, "1.a")
+			c.must(send(c, apiclient.GetInstance(service, "1.b")))
+		},
 		"the live setting wins over the split of a backup": func(c *cluster) {
 			c.must(c.setPolicy(registry.Policy{AutoRollout: new(registry.Duration), Split: registry.Split{"2": 5}}))
 			backup := c.backup()
