@@ -88,8 +88,7 @@ type TryReport struct {
 	Stalled bool `json:"stalled,omitempty"`
 
 	// Unkeyed is the part of Count that had no sticky key, and so got its version at random. It tells
-	// a rollout how many calls the canary should have had. It is set only during a rollout, and only
-	// after a response with [HeartbeatResponse.AcceptsUnkeyed].
+	// a rollout how many calls the canary should have had. It is set only during a rollout.
 	Unkeyed uint64 `json:"unkeyed,omitempty"`
 }
 

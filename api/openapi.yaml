@@ -1902,8 +1902,8 @@ components:
           format: int64
           minimum: 0
           description: >-
-            How many of the tries had no sticky key, which tells a rollout how many calls its canary should have had. Send this field only
-            after a response with `accepts_unkeyed`.
+            How many of the tries had no sticky key, which tells a rollout how many calls its canary should have had. A node of version 0.1
+            refuses a report with this field, so send it again without.
     InstanceFailures:
       type: object
       required: [id, failed_tries, cause, failing]
@@ -1943,7 +1943,6 @@ components:
         mismatched: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Renewed, but stored with a different digest.'}
         superseded: {type: array, items: {$ref: '#/components/schemas/InstanceName'}, description: 'Not renewed, because a newer process has registered them.'}
         next_report: {$ref: '#/components/schemas/Duration', description: When to report calls again.}
-        accepts_unkeyed: {type: boolean, description: All nodes accept the field `unkeyed` in a report. Version 0.1 refuses it.}
 
     ServiceInstances:
       type: object

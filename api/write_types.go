@@ -166,8 +166,4 @@ type HeartbeatResponse struct {
 	// NextReport is how long the client should wait until it reports calls again.
 	// It is set only if the request had reports.
 	NextReport registry.Duration `json:"next_report,omitempty"`
-
-	// AcceptsUnkeyed means that all nodes know [TryReport.Unkeyed]. A node of version 0.1 refuses a
-	// report that has it. It is set only if the request had reports.
-	AcceptsUnkeyed bool `json:"accepts_unkeyed,omitempty"`
 }

@@ -88,10 +88,6 @@ type Client struct {
 	counter       *traffic.Counter
 	identity      *mtls.Identity // nil without [Config.Identity]
 
-	// reportsUnkeyed is [api.HeartbeatResponse.AcceptsUnkeyed] of the last report. It belongs to the
-	// goroutine of [Client.reportCalls].
-	reportsUnkeyed bool
-
 	ctx     context.Context // of the background work; ends with the cause [ErrClosed]
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup

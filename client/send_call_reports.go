@@ -76,10 +76,9 @@ func (c *Client) reportCalls(ctx context.Context) {
 			// several of them. So services with a running rollout are also reported in between.
 			c.reportRollouts(ctx)
 		case <-due:
-			requests := c.registrations.listenerReports()
-			requests = append(requests, c.callReportRequests(c.counter.TakeReports(c.caller()))...)
-			if len(requests) > 0 {
-				maxInterval = c.sendReports(ctx, requests)
+			listeners, calls := c.registrations.listenerReports(), c.counter.TakeReports(c.caller())
+			if len(listeners)+len(calls) > 0 {
+				maxInterval = c.sendReports(ctx, listeners, calls)
 			}
 			interval = min(2*interval, maxInterval)
 			due = time.After(interval)
@@ -94,43 +93,51 @@ func (c *Client) reportCalls(ctx context.Context) {
 
 // reportRollouts reports the calls to the services with a running rollout.
 func (c *Client) reportRollouts(ctx context.Context) {
-	c.sendReports(ctx, c.callReportRequests(c.counter.TakeRolloutReports(c.caller())))
+	c.sendReports(ctx, nil, c.counter.TakeRolloutReports(c.caller()))
 }
 
-// callReportRequests packs reports into requests that a node accepts.
-func (c *Client) callReportRequests(reports []api.CallReport) (requests []apiclient.Call[api.HeartbeatResponse]) {
-	if !c.reportsUnkeyed {
-		for _, r := range reports {
-			for n := range r.Tries {
-				r.Tries[n].Unkeyed = 0
-			}
-		}
-	}
-	for _, batch := range traffic.Requests(reports) {
-		requests = append(requests, apiclient.ReportCalls(batch...))
-	}
-	return requests
-}
-
-// sendReports sends the requests in order, and drops the rest after a failure. It returns the
+// sendReports sends the reports in order, and drops the rest after a failure. It returns the
 // report interval that the last response asks for, or else [callreport.ReportInterval].
-func (c *Client) sendReports(ctx context.Context, requests []apiclient.Call[api.HeartbeatResponse]) time.Duration {
-	var requested time.Duration
-	for _, request := range requests {
-		response, err := apiclient.Do(ctx, c.calls, request)
-		if err == nil || errors.Is(err, registry.ErrInvalid) { // The cluster may have been replaced by an older one.
-			c.reportsUnkeyed = response.Body.AcceptsUnkeyed
+func (c *Client) sendReports(
+	ctx context.Context, listeners []apiclient.Call[api.HeartbeatResponse], calls []api.CallReport,
+) time.Duration {
+	var response apiclient.Response[api.HeartbeatResponse]
+	var err error
+	for _, request := range listeners {
+		if err == nil {
+			response, err = apiclient.Do(ctx, c.calls, request)
 		}
-		if err != nil {
-			c.config.Logger.Debug("failed to send call report", "error", err)
-			return callreport.ReportInterval
-		}
-		requested = time.Duration(response.Body.NextReport)
 	}
+	for _, batch := range traffic.Requests(calls) {
+		if err == nil {
+			response, err = c.sendCalls(ctx, batch)
+		}
+	}
+	if err != nil {
+		c.config.Logger.Debug("failed to send call report", "error", err)
+	}
+	requested := time.Duration(response.Body.NextReport)
 	if requested < callreport.MinReportInterval {
 		return callreport.ReportInterval
 	}
 	return min(requested, callreport.ReportInterval)
+}
+
+// sendCalls sends one request. A node of version 0.1 refuses [api.TryReport.Unkeyed], and gets the
+// reports again without it.
+func (c *Client) sendCalls(
+	ctx context.Context, reports []api.CallReport,
+) (apiclient.Response[api.HeartbeatResponse], error) {
+	response, err := apiclient.Do(ctx, c.calls, apiclient.ReportCalls(reports...))
+	if !errors.Is(err, registry.ErrInvalid) {
+		return response, err
+	}
+	for _, r := range reports {
+		for n := range r.Tries {
+			r.Tries[n].Unkeyed = 0
+		}
+	}
+	return apiclient.Do(ctx, c.calls, apiclient.ReportCalls(reports...))
 }
 
 // caller returns the name of this application; see [Config.Caller].

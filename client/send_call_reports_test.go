@@ -119,37 +119,29 @@ func countTry(c *Client, policy *registry.Policy, isKeyed bool) {
 	c.RecordCall("payments", 0, false)
 }
 
-func TestUnkeyedTriesAreSentOnlyToNodesThatAcceptThem(t *testing.T) {
+func TestUnkeyedTriesAreLeftOutForANodeThatRefusesThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t, newCluster(t, "c1"))
-		reports := make(chan api.CallReport)
-		responses := make(chan string)
+		unkeyed := make(chan uint64, 10)
 		n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
 			var body api.HeartbeatRequest
 			if r.URL.Path != api.PathHeartbeats || json.Unmarshal(peekBody(r), &body) != nil {
 				return false
 			}
-			reports <- body.Calls[0]
-			if response := <-responses; response != "" {
-				_, _ = io.WriteString(w, response)
-			} else {
+			count := body.Calls[0].Tries[0].Unkeyed
+			if unkeyed <- count; count > 0 {
 				problem(w, api.CodeInvalidRequest)
 			}
-			return true
+			return count > 0
 		})
 		c := newClient(t, nil, n)
 		policy := &registry.Policy{ModifyIndex: 1, Rollouts: registry.Rollouts{{State: registry.RolloutRunning}}}
-		const old, current = `{"renewed": 0}`, `{"renewed": 0, "accepts_unkeyed": true}`
-		for n, step := range []struct {
-			isKeyed  bool
-			want     uint64
-			response string
-		}{{false, 0, old}, {false, 0, current}, {true, 0, current}, {false, 1, ""}, {false, 0, old}} {
-			countTry(c, policy, step.isKeyed)
-			if got := (<-reports).Tries[0].Unkeyed; got != step.want {
-				t.Errorf("report %d has %d unkeyed tries, want %d", n, got, step.want)
-			}
-			responses <- step.response
+		for _, isKeyed := range []bool{false, true} {
+			countTry(c, policy, isKeyed)
+			time.Sleep(time.Minute)
+		}
+		if got := [3]uint64{<-unkeyed, <-unkeyed, <-unkeyed}; got != [3]uint64{1, 0, 0} || len(unkeyed) > 0 {
+			t.Errorf("the reports had %d unkeyed tries, and %d more followed", got, len(unkeyed))
 		}
 	})
 }

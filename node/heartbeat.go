@@ -54,7 +54,6 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	}
 	if len(r.Calls) > 0 || r.Listener != nil {
 		response.NextReport = registry.Duration(n.callMonitor.NextReport(n.state().Len()))
-		response.AcceptsUnkeyed = n.machine.State().Commands >= 2
 	}
 	return response, nil
 }
