@@ -12,8 +12,7 @@ import (
 // hasEnded reports whether the peer has closed or reset a connection, and has left no data to read.
 // It does not read, because that would take the error of a reset from the caller.
 func hasEnded(conn net.Conn) (ended bool) {
-	secure, hasTLS := conn.(*mtls.Conn)
-	if hasTLS {
+	if secure, ok := conn.(*mtls.Conn); ok {
 		conn = secure.NetConn()
 	}
 	socket, ok := conn.(syscall.Conn)
@@ -25,8 +24,7 @@ func hasEnded(conn net.Conn) (ended bool) {
 		events := []unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}} //nolint:gosec // A descriptor has 32 bits.
 		ready, _ := unix.Poll(events, 0)
 		unread, _ := unix.IoctlGetInt(int(fd), unix.SIOCINQ)
-		// With TLS, the unread bytes may be just a session ticket or the notice of the close.
-		ended = ready > 0 && (unread == 0 || hasTLS)
+		ended = ready > 0 && unread == 0
 	})
 	return ended
 }
