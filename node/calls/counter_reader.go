@@ -75,10 +75,9 @@ func (r *Reader) Calls(ctx context.Context) []Increase {
 	return increases
 }
 
-// Tries returns the new first tries of the calls to a service during the rollout with an ID, except
-// for calls that were pinned to a version. Tries that belong to neither side have the version
-// callreport.OtherVersions. Unlike in [Reader.Calls], the first reading includes tries from before
-// the reader was created.
+// Tries returns the new first tries of the calls to a service during the rollout with an ID. Tries
+// that belong to neither side, such as pinned ones, have the version callreport.OtherVersions.
+// Unlike in [Reader.Calls], the first reading includes tries from before the reader was created.
 //
 // The reading is complete if all nodes have responded, apart from those that are down.
 func (r *Reader) Tries(ctx context.Context, service string, rollout uint64) (_ []Increase, isComplete bool) {

@@ -37,7 +37,7 @@ type serviceCounters struct {
 	reported time.Time
 
 	// tries has the first tries of the rollout with the ID rollout. otherTries counts those that
-	// belong to no side of a rollout, such as the tries of a caller that has not learned of it yet.
+	// belong to no side of a rollout, because they were pinned, or their caller has not learned of it.
 	// They show that the service is not idle. Both are nil without automatic rollouts.
 	rollout    uint64
 	tries      map[sideResult]*counter
@@ -109,9 +109,9 @@ func (c *serviceCounters) addTries(reports []api.TryReport, rollouts registry.Ro
 	}
 	for _, t := range reports {
 		// A rollout's ID is also the index of the first policy that contains its canary.
-		followsRollout := canary != nil && t.Policy >= canary.ID
+		followsRollout := canary != nil && t.Policy >= canary.ID && !t.Pinned
 		switch {
-		case t.Pinned, t.Retry: // These do not follow the shares.
+		case t.Retry: // Retries do not follow the shares.
 		case followsRollout && t.Version == canary.Version:
 			c.addToSide(canary.Version, t)
 		case followsRollout && rollouts.InBaseline(t.Version):

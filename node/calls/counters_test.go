@@ -181,7 +181,7 @@ func TestReaderReturnsTheFirstTriesOfEachSide(t *testing.T) {
 		if got, _ := c.reader.Tries(c.t.Context(), "other", 7); got != nil {
 			c.t.Errorf("got %+v, want no tries of another service", got)
 		}
-		if diff := cmp.Diff(map[string]uint64{"2 timeout": 1, "success": 6, "(other)": 24}, c.tries()); diff != "" {
+		if diff := cmp.Diff(map[string]uint64{"2 timeout": 1, "success": 6, "(other)": 88}, c.tries()); diff != "" {
 			c.t.Errorf("(-want +got):\n%s", diff)
 		}
 	})

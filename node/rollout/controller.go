@@ -2,11 +2,13 @@ package rollout
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"log/slog"
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/registry/operation"
@@ -149,6 +151,12 @@ func (c *Controller) commit(ctx context.Context, r *run, d fsm.DecideRollout) {
 	d.Service = r.service
 	d.ID = r.id
 	_, err := c.config.Propose(ctx, d)
+	if errors.Is(err, fault.ErrNodeTooOld) && d.State != registry.RolloutRunning {
+		// Until all nodes are upgraded, this is the only verdict on a canary that callers can't use.
+		d.State = registry.RolloutRolledBack
+		d.Reason.Code = registry.RolloutReasonUnhealthy
+		_, err = c.config.Propose(ctx, d)
+	}
 	log := c.config.Logger.With("service", r.service, "version", r.version)
 	if err != nil {
 		log.InfoContext(ctx, "failed to commit rollout decision", "error", err)

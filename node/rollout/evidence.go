@@ -19,6 +19,7 @@ type traffic struct {
 	// These are how many tries each side should have had by its share. They leave out tries with a
 	// sticky key, because all of those can belong to a few users.
 	canaryExpected, baselineExpected float64
+	keyedTries                       float64
 
 	// These count only the time in which both sides were healthy.
 	sinceTry, sinceUnkeyedTry time.Duration
@@ -39,6 +40,7 @@ func (j *judge) trackTraffic(r *reading) {
 		t.canaryExpected += r.unkeyedTries * min(r.share, j.last.share) / 100
 		t.baselineExpected += r.unkeyedTries * (100 - max(r.share, j.last.share)) / 100
 	}
+	t.keyedTries += r.tries.count() - r.unkeyedTries
 	if r.unkeyedTries > 0 {
 		t.sinceUnkeyedTry = 0
 	}
@@ -63,10 +65,17 @@ func (j *judge) verdictWithoutFault() verdict {
 		return j.verdict(registry.RolloutPromoted, registry.RolloutReasonPassed, j.total, &j.latencies)
 	case baselineIsUnreachable && canary.successful >= minSuccesses:
 		return j.skip(registry.RolloutReasonBaselineFailing)
-	case j.traffic.sinceTry >= j.duration:
+	case j.isIdle():
 		return j.skip(registry.RolloutReasonNoTraffic)
 	}
 	return verdict{}
+}
+
+// isIdle reports whether the service has had no call for a whole duration. A lull does not count if
+// it follows many calls that could not test the canary, because their callers will be back.
+func (j *judge) isIdle() bool {
+	wasBusy := j.traffic.keyedTries >= minExpectedTries || j.total.canary.count >= minExpectedTries
+	return j.traffic.sinceTry >= j.duration && !wasBusy
 }
 
 // areComparable reports whether both sides have had tries, and the canary has shown that it can
@@ -148,7 +157,7 @@ func (j *judge) obstacle() obstacle {
 		return missingCounts
 	case j.total.canary.successful == 0 && j.total.canary.count >= minExpectedTries:
 		return noOutcomes
-	case j.traffic.isOnlyKeyed:
+	case j.traffic.isOnlyKeyed, j.traffic.sinceTry >= j.duration:
 		return fewUsers
 	}
 	return fewCalls

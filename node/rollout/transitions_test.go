@@ -1,6 +1,7 @@
 package rollout_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -403,5 +405,29 @@ func TestBusyMeshLosesNoCountOfARollout(t *testing.T) {
 		if r := c.rollout("2"); r.Reason.Canary.Failed != 27 || len(calls.Body.IncompleteNodes) != 1 {
 			t.Errorf("got %+v and the incomplete nodes %q, want 27 failures and n3", r, calls.Body.IncompleteNodes)
 		}
+	})
+}
+
+// oldFollowerLog refuses the commands that a node of version 0.1 does not know.
+type oldFollowerLog struct{ node.Log }
+
+func (l oldFollowerLog) ProposeAsLeader(ctx context.Context, command fsm.Command) (fsm.Result, error) {
+	if command.MinVersion() > 1 {
+		return fsm.Result{}, fault.ErrNodeTooOld
+	}
+	return l.Log.ProposeAsLeader(ctx, command)
+}
+
+func TestStoppedCanaryIsRejectedUntilAllNodesAreUpgraded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.standby = c.log.Join("n4", "", func(config *node.Config) { config.Log = oldFollowerLog{config.Log} })
+		c.elect()
+		c.register("1")
+		c.must(c.enable(time.Minute))
+		c.register("2")
+		c.deregister("2")
+		time.Sleep(time.Minute)
+		c.want("1:skipped/already_running 2:rolled_back/unhealthy")
 	})
 }

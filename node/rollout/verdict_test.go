@@ -223,6 +223,10 @@ func TestVerdicts(t *testing.T) {
 		"no sticky user is on the canary": {
 			tries: reports{old}, state: running, seconds: 600, says: "muster rollout promote payments new",
 		},
+		"the sticky users take a break": {
+			phases: []phase{{0, 60, reports{old}}}, state: running, seconds: 600, says: "sticky users",
+		},
+		"all calls are pinned": {tries: reports{pinned}, state: running, seconds: 600},
 		"no sticky user is on the baseline": {
 			tries: reports{good}, state: running, seconds: 600, says: "the baseline has received no calls",
 		},

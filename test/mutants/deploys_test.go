@@ -19,7 +19,7 @@ func replace(file, old, replacement string) patch.SourceChange {
 	return patch.SourceChange{File: file, Old: old, New: replacement}
 }
 
-var noCallsMeansIdle = replace("node/rollout/evidence.go", "case j.traffic.sinceTry >= j.duration:", "default:")
+var noCallsMeansIdle = replace("node/rollout/evidence.go", "case j.isIdle():", "default:")
 
 // deployMutants take missing evidence for a verdict.
 var deployMutants = []mutant{
@@ -30,7 +30,7 @@ var deployMutants = []mutant{
 	foundByDeploys("d3", "a restart during an outage forgets a hold", "an instance is ready, but the version",
 		replace("internal/client/held/held.go", `records.load(own); state != ""`, `records.load(own); false`)),
 	foundByDeploys("d4", "the end of a maintenance does not wait for the verdict", "'maintenance off' has succeeded",
-		replace("internal/client/verdict/verdict.go", "; !hasVersion {", "; !hasVersion || true {")),
+		replace("internal/client/verdict/verdict.go", "isRegistered && !hasVersion {", "true || hasVersion {")),
 	foundByDeploys("d5", "an empty version joins the baseline", "false claim",
 		replace("internal/registry/eligible/eligible.go", "if !isPresent {", "if !isPresent || true {")),
 	foundByDeploys("d6", "a node without room for reports counts no calls", "the version is",
