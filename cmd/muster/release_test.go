@@ -407,17 +407,33 @@ func TestEndOfMaintenanceWaitsForTheVerdict(t *testing.T) {
 }
 
 func TestEndOfMaintenanceFailsWithoutEvidence(t *testing.T) {
+	t.Parallel()
 	addr := serveRollout(t)
 	run(t, addr, "register payments --address 127.0.0.2 --port 1 --id empty --meta version=").wantSuccess()
 	run(t, addr, "register payments --address 127.0.0.3 --port 1 --id new --meta version=3 --check-tcp").wantSuccess()
+	run(t, addr, "maintenance payments v2 on").wantSuccess()
+	run(t, addr, "deregister payments v2").wantSuccess()
 	for line, want := range map[string]int{
-		"payments empty off": exitFailed, "--host 127.0.0.2 off": exitFailed,
+		"payments v2 off --timeout 1s": exitTimeout,
+		"payments empty off":           exitFailed, "--host 127.0.0.2 off": exitFailed,
 		"payments new off --timeout 1s": exitTimeout,
 	} {
 		if r := run(t, addr, "maintenance "+line); r.status != want {
 			t.Errorf("%s: got the exit status %d and %q, want %d", line, r.status, r.stderr, want)
 		}
 	}
+}
+
+func TestEndOfMaintenanceWaitsForARestart(t *testing.T) {
+	t.Parallel()
+	addr := serveRollout(t)
+	run(t, addr, "rollout abort payments 2").wantSuccess()
+	run(t, addr, "maintenance payments v2 on").wantSuccess()
+	run(t, addr, "deregister payments v2").wantSuccess()
+	off := start(t, addr, "maintenance payments v2 off")
+	off.stderr.waitFor(t, "waiting for a registration of payments v2")
+	startVersion(t, addr, "2")
+	off.wantStatus(exitFailed)
 }
 
 func TestEndOfHostMaintenanceNeedsToReadTheRollout(t *testing.T) {

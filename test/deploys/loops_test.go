@@ -96,17 +96,17 @@ func (w *world) endMaintenance(ctx context.Context, s *slot) bool {
 	if err != nil {
 		return false
 	}
-	isNeeded, err := verdict.IsNeeded(ctx, w.operator, &i)
-	if isNeeded && err == nil {
-		waiter := verdict.Waiter{
-			Client: w.operator, Timeout: startTimeout, OnWait: func(error) {}, Show: func(api.Rollout) {},
-		}
+	waiter := verdict.Waiter{
+		Client: w.operator, Timeout: startTimeout, OnWait: func(error) {}, Show: func(api.Rollout) {},
+	}
+	unaccepted, err := waiter.Unaccepted(ctx, &i)
+	if unaccepted != nil {
 		var r api.Rollout
-		if r, err = waiter.Await(ctx, service, i.Version()); err == nil && !r.State.Accepted() {
+		if r, err = waiter.Await(ctx, service, unaccepted.Version()); err == nil && !r.State.Accepted() {
 			return false
 		}
 	}
-	if err == nil && i.Address != "" {
+	if err == nil {
 		w.checkGoodNews("'maintenance off' has succeeded")
 	}
 	return err == nil

@@ -19,32 +19,55 @@ const (
 	pollTimeout  = 10 * time.Second
 )
 
-// ErrNoInstance means that a version has no healthy instance.
+// ErrNoInstance means that the instance that a [Waiter] waits for has not appeared.
 var ErrNoInstance = errors.New("no healthy instance")
-
-// IsNeeded reports whether an instance that has left maintenance still needs a verdict that accepts
-// its version.
-func IsNeeded(ctx context.Context, client *apiclient.Client, i *registry.Instance) (bool, error) {
-	if _, hasVersion := i.Metadata["version"]; !hasVersion {
-		return false, nil
-	}
-	response, err := apiclient.Retry(ctx, client, apiclient.GetPolicy(i.Service, apiclient.Query{Linearizable: true}))
-	if errors.Is(err, registry.ErrPolicyNotFound) {
-		return false, nil
-	}
-	return eligible.AwaitsAcceptance(&response.Body, i), err
-}
 
 // Waiter waits for verdicts.
 type Waiter struct {
 	Client  *apiclient.Client
 	Timeout time.Duration // limits each wait for a healthy instance
 
-	// OnWait gets the reason whenever a poll has found no rollout to follow: [ErrNoInstance], or the
+	// OnWait gets the reason whenever a poll has found nothing: [ErrNoInstance], or the
 	// temporary error of a request.
 	OnWait func(reason error)
 
 	Show func(api.Rollout) // see [Follow]
+}
+
+// Unaccepted takes an instance whose maintenance has just ended. It returns the instance if its
+// version still needs a verdict that accepts it, and otherwise nil. If the process is restarting and
+// has not registered yet, Unaccepted waits for it, because only then is its version known.
+func (w Waiter) Unaccepted(ctx context.Context, i *registry.Instance) (*registry.Instance, error) {
+	isRegistered := i.CreateIndex != 0
+	if _, hasVersion := i.Metadata["version"]; isRegistered && !hasVersion {
+		return nil, nil
+	}
+	policy, err := apiclient.Retry(ctx, w.Client, apiclient.GetPolicy(i.Service, apiclient.Query{Linearizable: true}))
+	if err != nil && !errors.Is(err, registry.ErrPolicyNotFound) {
+		return nil, err
+	}
+	if !isRegistered && policy.Body.RolloutDuration() > 0 {
+		if i, err = w.awaitRegistration(ctx, i); err != nil {
+			return nil, err
+		}
+	}
+	if !eligible.AwaitsAcceptance(&policy.Body, i) {
+		return nil, nil
+	}
+	return i, nil
+}
+
+func (w Waiter) awaitRegistration(ctx context.Context, i *registry.Instance) (*registry.Instance, error) {
+	var registered registry.Instance
+	err := w.repeat(ctx, func(ctx context.Context) error {
+		response, err := apiclient.Do(ctx, w.Client, apiclient.GetInstance(i.Service, i.ID))
+		registered = response.Body
+		if errors.Is(err, registry.ErrInstanceNotFound) || errors.Is(err, registry.ErrServiceNotFound) {
+			return ErrNoInstance
+		}
+		return err
+	})
+	return &registered, err
 }
 
 // Await returns the rollout of a version once that has a verdict. If the canary is stopped before,
@@ -67,29 +90,41 @@ func (w Waiter) Await(ctx context.Context, service, version string) (api.Rollout
 // awaitRollout waits for a version to have a rollout, also through an outage of the cluster. A
 // version that was accepted earlier must also have a healthy instance. Otherwise, a script that goes
 // back to a version that no longer starts would see a success, and go on to replace every instance.
-func (w Waiter) awaitRollout(ctx context.Context, service, version string) (api.Rollout, error) {
-	deadline := time.Now().Add(w.Timeout)
-	for {
-		r, err := poll(ctx, w.Client, service, version, min(w.Timeout, pollTimeout))
+func (w Waiter) awaitRollout(ctx context.Context, service, version string) (r api.Rollout, err error) {
+	err = w.repeat(ctx, func(ctx context.Context) (err error) {
+		r, err = poll(ctx, w.Client, service, version)
 		isAcceptedButDown := r.State.Accepted() && r.Healthy == 0
 		if errors.Is(err, registry.ErrRolloutNotFound) || isAcceptedButDown {
-			err = ErrNoInstance
-		} else if !apiclient.IsTemporary(err) || ctx.Err() != nil {
-			return r, err
+			return ErrNoInstance
+		}
+		return err
+	})
+	return r, err
+}
+
+// repeat calls try until Timeout has passed, as long as it returns [ErrNoInstance] or a temporary
+// error.
+func (w Waiter) repeat(ctx context.Context, try func(context.Context) error) error {
+	deadline := time.Now().Add(w.Timeout)
+	for {
+		limited, cancel := context.WithTimeout(ctx, min(w.Timeout, pollTimeout))
+		err := try(limited)
+		cancel()
+		mayPass := errors.Is(err, ErrNoInstance) || apiclient.IsTemporary(err)
+		if !mayPass || ctx.Err() != nil {
+			return err
 		}
 		w.OnWait(err)
 		if time.Now().After(deadline) {
-			return r, err
+			return err
 		}
 		concurrent.Sleep(ctx, pollInterval) // After Ctrl-C, the next request fails.
 	}
 }
 
 // poll requests the rollout of a version once.
-func poll(
-	ctx context.Context, client *apiclient.Client, service, version string, timeout time.Duration,
-) (api.Rollout, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func poll(ctx context.Context, client *apiclient.Client, service, version string) (api.Rollout, error) {
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	response, err := apiclient.Do(ctx, client, apiclient.GetRollout(service, version))
 	return response.Body, err
@@ -104,7 +139,7 @@ func Follow(ctx context.Context, client *apiclient.Client, r api.Rollout, show f
 		if !concurrent.Sleep(ctx, pollInterval) {
 			return r, ctx.Err()
 		}
-		latest, err := poll(ctx, client, r.Service, r.Version, pollTimeout)
+		latest, err := poll(ctx, client, r.Service, r.Version)
 		wasForgotten := errors.Is(err, registry.ErrRolloutNotFound) || errors.Is(err, registry.ErrPolicyNotFound)
 		switch {
 		case err == nil:

@@ -12,7 +12,6 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/cmd/muster/internal/release"
-	"github.com/musterhq/muster/internal/client/verdict"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
 )
@@ -32,7 +31,8 @@ can turn maintenance off even while the instance is not registered.
 
 Maintenance ends immediately. However, if the service has automatic rollouts and the instance's version is not accepted
 yet, 'off' then waits for the verdict like 'muster rollout status', and exits with status 1 if the version is rejected.
-This stops a deploy loop at the first instance of a bad version.
+This stops a deploy loop at the first instance of a bad version. If the instance is not registered, 'off' first waits
+up to --timeout for it. With --host, it checks only the instances that are registered.
 
 With --host, maintenance applies to every instance at that address, including any that register later, and lasts
 until you turn it off. After updating a host, the command waits for clients to acknowledge the change; --drain limits
@@ -94,17 +94,7 @@ func setMaintenance(ctx context.Context, p *cli.Program, service, id string, m r
 	if err != nil || m.Enabled {
 		return err
 	}
-	client, err := p.Connection.Client()
-	if err != nil {
-		return err
-	}
-	switch isNeeded, err := verdict.IsNeeded(ctx, client, &i); {
-	case err != nil:
-		return fmt.Errorf("maintenance has ended, but the rollout of the instance's version could not be read: %w", err)
-	case isNeeded:
-		return release.AwaitAcceptance(ctx, p, i.Service, i.Version())
-	}
-	return nil
+	return release.AwaitInstance(ctx, p, &i)
 }
 
 func setHostMaintenance(

@@ -41,14 +41,13 @@ func withExitStatus(ctx context.Context, err error) error {
 	}
 }
 
-// awaitVerdict shows the rollout of a version until it has a verdict. It waits up to --timeout for a
-// healthy instance.
-func awaitVerdict(ctx context.Context, p *cli.Program, service, version string) (api.Rollout, error) {
+// withWaiter calls wait with a waiter that shows its progress, and waits up to --timeout for an
+// instance of a service. instance describes that instance.
+func withWaiter(p *cli.Program, service, instance string, wait func(verdict.Waiter) error) error {
 	client, err := p.Connection.Client()
 	if err != nil {
-		return api.Rollout{}, err
+		return err
 	}
-	instance := fmt.Sprintf("healthy instance of %s with metadata version=%s", service, version)
 	var reportInstance, reportCluster sync.Once
 	waiter := verdict.Waiter{Client: client, Timeout: p.Connection.Timeout, Show: newDisplay(p)}
 	waiter.OnWait = func(reason error) {
@@ -58,13 +57,40 @@ func awaitVerdict(ctx context.Context, p *cli.Program, service, version string) 
 			reportCluster.Do(func() { fmt.Fprintln(p.Stderr, "waiting for the cluster:", cli.ErrorMessage(reason)) })
 		}
 	}
-	r, err := waiter.Await(ctx, service, version)
+	err = wait(waiter)
 	if errors.Is(err, verdict.ErrNoInstance) {
 		const format = "no %s appeared within %s; see 'muster why %s', " +
 			"or increase --timeout if the instances are slow to start"
-		err = fmt.Errorf(format, instance, registry.Duration(waiter.Timeout), service)
+		return fmt.Errorf(format, instance, registry.Duration(waiter.Timeout), service)
 	}
+	return err
+}
+
+// awaitVerdict shows the rollout of a version until it has a verdict.
+func awaitVerdict(ctx context.Context, p *cli.Program, service, version string) (r api.Rollout, err error) {
+	instance := fmt.Sprintf("healthy instance of %s with metadata version=%s", service, version)
+	err = withWaiter(p, service, instance, func(w verdict.Waiter) (err error) {
+		r, err = w.Await(ctx, service, version)
+		return err
+	})
 	return r, err
+}
+
+// AwaitInstance is like [AwaitAcceptance] for the version of an instance whose maintenance has just
+// ended. It returns at once if the service has no automatic rollouts.
+func AwaitInstance(ctx context.Context, p *cli.Program, i *registry.Instance) error {
+	var unaccepted *registry.Instance
+	err := withWaiter(p, i.Service, "registration of "+i.Service+" "+i.ID, func(w verdict.Waiter) (err error) {
+		unaccepted, err = w.Unaccepted(ctx, i)
+		return err
+	})
+	switch {
+	case err != nil:
+		return withExitStatus(ctx, fmt.Errorf("maintenance has ended, but the version could not be checked: %w", err))
+	case unaccepted != nil:
+		return AwaitAcceptance(ctx, p, unaccepted.Service, unaccepted.Version())
+	}
+	return nil
 }
 
 // AwaitAcceptance returns nil once a version is accepted, and otherwise an error with the exit
