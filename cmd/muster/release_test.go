@@ -457,6 +457,8 @@ func TestDoctorNamesInstancesWithoutAValidVersion(t *testing.T) {
 	m.operator("doctor").wantOutput("without a rollout: none")
 	m.operator("register shop --id empty --address 127.0.0.1 --port 3 --meta version=").wantSuccess()
 	m.operator("doctor").wantOutput("not printable: empty")
+	m.operator("rollout disable shop").wantHint("not printable will receive traffic")
+	m.operator("rollout enable shop").wantHint("will be treated as rejected")
 }
 
 // Muster can't tell a machine that returns with an old version from going back on purpose.

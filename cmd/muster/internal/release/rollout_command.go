@@ -71,10 +71,8 @@ The command sets auto_rollout in the service's policy. It fails if the service h
 
 func hintBeforeEnabling(p *cli.Program, s cli.Service) {
 	_, hasUnversioned := s.Healthy[""]
-	enabled := &registry.Policy{AutoRollout: new(registry.Duration(registry.DefaultRolloutDuration))}
-	hasInvalidVersion := func(i *registry.Instance) bool { return eligible.VersionProblem(enabled, i) != nil }
 	switch {
-	case slices.ContainsFunc(s.Instances, hasInvalidVersion):
+	case hasInvalidVersion(s.Instances):
 		p.Hintf("warning: instances whose version is empty, too long or not printable will be treated as rejected; " +
 			"register them with --meta version=VERSION")
 	case len(s.Healthy) == 0:
@@ -87,6 +85,14 @@ func hintBeforeEnabling(p *cli.Program, s cli.Service) {
 		p.Hintf("warning: %d versions are running, and all of them will become the baseline; "+
 			"to reject a version, run 'muster rollout abort %s VERSION'", len(s.Healthy), s.Policy.Service)
 	}
+}
+
+// hasInvalidVersion reports whether automatic rollouts treat one of the instances as rejected.
+func hasInvalidVersion(instances []*registry.Instance) bool {
+	enabled := &registry.Policy{AutoRollout: new(registry.Duration(registry.DefaultRolloutDuration))}
+	return slices.ContainsFunc(instances, func(i *registry.Instance) bool {
+		return eligible.VersionProblem(enabled, i) != nil
+	})
 }
 
 func rolloutDisable(p *cli.Program) *cobra.Command {
@@ -121,6 +127,9 @@ func disableRollouts(ctx context.Context, p *cli.Program, s cli.Service) error {
 			p.Hintf("warning: version %q has not passed a rollout, "+
 				"but its traffic will no longer be limited", r.Version)
 		}
+	}
+	if hasInvalidVersion(s.Instances) {
+		p.Hintf("warning: instances whose version is empty, too long or not printable will receive traffic")
 	}
 	return setAutoRollout(ctx, p, s.Policy, 0, func(*registry.Policy) string { return text })
 }
