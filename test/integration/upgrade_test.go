@@ -1,18 +1,20 @@
 package integration
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/test/patch"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// In both versions of the binary, health checks need commands of version 2. Only the newer one can read them, and
-// checkpoints with their results.
+// In both versions of the binary, health checks need the next command version. Only the newer one can read such
+// commands, and checkpoints with their results.
 var (
 	olderVersion = []patch.SourceChange{{
 		File: "fsm/write_command.go",
@@ -20,17 +22,21 @@ var (
 		New: `func (w Write) MinVersion() int {
 	for _, op := range w.Operations {
 		if _, ok := op.(operation.UpdateCheck); ok {
-			return 2
+			return ` + fmt.Sprint(fsm.CommandVersion+1) + `
 		}
 	}
 	return 1
 }`,
 	}}
 	newerVersion = append([]patch.SourceChange{
-		{File: "fsm/command.go", Old: "const CommandVersion = 1\n", New: "const CommandVersion = 2\n"},
-		{File: "store/checkpoint/format.go", Old: "const format = 1\n", New: "const format = 2\n"},
+		raiseVersion("fsm/command.go", "CommandVersion"), raiseVersion("store/checkpoint/format.go", "format"),
 	}, olderVersion...)
 )
+
+func raiseVersion(file, constant string) patch.SourceChange {
+	line := func(version int) string { return fmt.Sprintf("const %s = %d\n", constant, version) }
+	return patch.SourceChange{File: file, Old: line(fsm.CommandVersion), New: line(fsm.CommandVersion + 1)}
+}
 
 func TestRollingUpgrade(t *testing.T) {
 	t.Parallel()
