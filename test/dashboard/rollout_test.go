@@ -5,6 +5,7 @@ package dashboard
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,9 +19,12 @@ func enableRollouts(t *testing.T, node, service, duration string) {
 	send(t, "PUT", node+api.PathPolicy(service), fmt.Sprintf(`{"auto_rollout": %q}`, duration))
 }
 
+// started gives each instance its own port, so that none makes another one's entry stale.
+var started atomic.Int32
+
 func startVersion(t *testing.T, node, service, version string, ids ...string) {
 	for n, i := range instances(service, len(ids)) {
-		i.ID = ids[n]
+		i.ID, i.Port = ids[n], 9000+int(started.Add(1))
 		i.Metadata["version"] = version
 		register(t, node, i)
 	}
