@@ -127,7 +127,9 @@ func (p *process) serveRegistered(ctx context.Context, listener net.Listener) er
 	go p.serve(listener)
 
 	instance := registry.Instance{Service: r.Service, Address: address.IP.String(), Port: address.Port}
-	instance.Metadata = map[string]string{"version": p.config.Version}
+	if p.config.Version != "" { // A rollout treats an empty version as rejected.
+		instance.Metadata = map[string]string{"version": p.config.Version}
+	}
 	registration, err := muster.Register(ctx, instance, client.WithTTL(r.TTL), client.WithDeregisterAfter(time.Minute))
 	if err != nil {
 		return err
