@@ -81,8 +81,9 @@ func (h *holdTest) register() {
 }
 
 func (h *holdTest) await() {
+	registration, result := h.registration, h.result // A restart replaces them.
 	go func() {
-		h.result <- h.registration.AwaitReady(h.Context(), func(reason error) {
+		result <- registration.AwaitReady(h.Context(), func(reason error) {
 			h.mu.Lock()
 			defer h.mu.Unlock()
 			h.reason = reason
