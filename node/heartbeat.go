@@ -27,6 +27,9 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	if err := validateHeartbeats(r); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
+	if err := n.usable(); err != nil { // The leader would never read the reports.
+		return api.HeartbeatResponse{}, err
+	}
 
 	response := api.HeartbeatResponse{Missing: []api.InstanceName{}, Mismatched: []api.InstanceName{}}
 	if len(r.Instances) > 0 {

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -8,8 +9,10 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
 )
 
 // awaitEvent waits until a node has an event that begins with a prefix: type, node and cause.
@@ -98,6 +101,29 @@ func TestStopAndRemovalOfAFollowerAreExplained(t *testing.T) {
 		awaitEvent(t, leader, "node_removed "+name)
 		if !strings.Contains(leader.log.String(), "requested by curl 10.0.0.9") {
 			t.Error("the log does not say who has removed the node")
+		}
+	})
+}
+
+// The leader no longer reads the counters of a removed node, so its callers must go elsewhere.
+func TestRemovedNodeRefusesCallReports(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		leader, followers := leaderOf(t, network.startCluster())
+		report := func() error {
+			calls := []api.CallReport{{From: "web", To: "db", Period: registry.Duration(time.Second), Count: 1}}
+			_, err := followers[0].node.Heartbeat(t.Context(), node.Caller{}, api.HeartbeatRequest{Calls: calls})
+			return err
+		}
+		if err := report(); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := leader.node.RemoveNode(t.Context(), node.Caller{}, followers[0].conf.ID, false); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		if err := report(); !errors.Is(err, fault.ErrNotReady) {
+			t.Errorf("got %v, want ErrNotReady", err)
 		}
 	})
 }

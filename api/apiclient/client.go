@@ -265,7 +265,7 @@ func (c *Client) roundTripWith(
 	}
 	defer func() {
 		_ = response.Body.Close()
-		if c.open.Err() != nil || c.needsNewConnection(response, err) {
+		if c.open.Err() != nil || c.needsNewConnection(call, response, err) {
 			c.http.CloseIdleConnections()
 		}
 	}()
@@ -292,10 +292,11 @@ func (c *Client) roundTripWith(
 
 // needsNewConnection reports whether a response, with its error, shows that the next request to the
 // same address has a better chance on a new connection.
-func (c *Client) needsNewConnection(response *http.Response, err error) bool {
+func (c *Client) needsNewConnection(call request, response *http.Response, err error) bool {
 	if cluster, _ := c.LastSeen(); response.Header.Get(api.HeaderCluster) != cluster {
 		return true // The name must be resolved again, because it may have another address by now.
 	}
 	// A TCP load balancer chooses a node only for a new connection.
-	return c.endpoints.mayBeBalancer() && isCutOff(err)
+	missesLeader := call.prefer == preferAnyWithLeader && response.Header.Get(api.HeaderLeader) == ""
+	return c.endpoints.mayBeBalancer() && (isCutOff(err) || missesLeader)
 }

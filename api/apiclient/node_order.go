@@ -28,6 +28,9 @@ type endpoint struct {
 	penaltyUntil time.Time
 	unproven     bool // the address was discovered, and has never responded
 
+	// leaderlessAt is the time of the last response if that has named no leader, and otherwise zero.
+	leaderlessAt time.Time
+
 	// lastFailure is nil if the node has not failed since any node has named a leader.
 	lastFailure error
 }
@@ -59,6 +62,11 @@ const (
 	// the acknowledgements of its watch. So the connections of all clients spread over the nodes,
 	// and a new leader does not get a handshake from each client.
 	preferWatched
+
+	// preferAnyWithLeader is for call reports. A node that is cut off accepts them, but the leader
+	// can't read them there, and would take their services for idle. So they go to the leader or to
+	// a node that knows it, and to each node in turn while none does.
+	preferAnyWithLeader
 )
 
 // all returns all endpoints in the order in which they are asked by default.
@@ -84,6 +92,9 @@ func (e *endpoints) order(prefer preference, timeout time.Duration) []*endpoint 
 		if c := penalty(a).Compare(penalty(b)); c != 0 {
 			return c
 		}
+		if c := a.leaderlessAt.Compare(b.leaderlessAt); c != 0 && prefer == preferAnyWithLeader {
+			return c
+		}
 		return cmp.Compare(e.rank(a, prefer), e.rank(b, prefer))
 	})
 	if first := nodes[0]; first.failing && !now.Before(first.penaltyUntil) {
@@ -93,10 +104,11 @@ func (e *endpoints) order(prefer preference, timeout time.Duration) []*endpoint 
 }
 
 func (e *endpoints) rank(n *endpoint, prefer preference) int {
+	wantsLeader := prefer == preferLeader || prefer == preferAnyWithLeader
 	switch {
 	case n == e.stay:
 		return 0
-	case prefer == preferLeader && n.url.String() == e.leader, prefer == preferWatched && n == e.watched:
+	case wantsLeader && n.url.String() == e.leader, prefer == preferWatched && n == e.watched:
 		return 1
 	default:
 		return 2
@@ -176,6 +188,10 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 			n.respondedAt = time.Now()
 			n.failing = false
 			n.unproven = false
+			n.leaderlessAt = time.Time{}
+			if leader == "" {
+				n.leaderlessAt = n.respondedAt
+			}
 		}
 		if leader != "" {
 			n.lastFailure = nil
@@ -187,6 +203,7 @@ func (e *endpoints) responded(node *url.URL, leader string) {
 	// If the named leader has just failed, the node that responded may not have noticed yet.
 	if n := e.add(leader); n != nil && (!n.failing || time.Now().After(n.penaltyUntil)) {
 		e.leader = n.url.String()
+		n.leaderlessAt = time.Time{}
 	}
 }
 

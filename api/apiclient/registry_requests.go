@@ -116,6 +116,7 @@ func ListCalls(service string, window time.Duration) Call[api.CallList] {
 // It is not idempotent: a retried report would count twice.
 func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 	r := writeWithoutKey(http.MethodPost, api.PathHeartbeats, api.HeartbeatRequest{Calls: reports})
+	r.prefer = preferAnyWithLeader
 	r.timeout = localTimeout
 	r.kind = heartbeat
 	return Call[api.HeartbeatResponse]{r}
