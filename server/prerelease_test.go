@@ -59,9 +59,12 @@ func withOldCluster(t *testing.T, test func(c oldCluster)) {
 	})
 }
 
-// start starts nodes that form a quorum, or join one.
+// start starts nodes that form a quorum, or join one. Their leader then rewrites their Raft addresses.
 func (c oldCluster) start(nodes ...*testNode) {
 	c.Helper()
+	if testutil.RaceDetector { // See needAddressChanges in package cluster.
+		c.Skip("Raft has a data race here; make test runs this test without the race detector")
+	}
 	for _, n := range nodes {
 		if err := n.tryStart(); err != nil {
 			c.Fatal(err)
