@@ -27,7 +27,7 @@ func (n *Node) Heartbeat(ctx context.Context, caller Caller, r api.HeartbeatRequ
 	if err := validateHeartbeats(r); err != nil {
 		return api.HeartbeatResponse{}, err
 	}
-	if err := n.usable(); err != nil { // The leader would never read the reports.
+	if err := n.usable(); err != nil { // also without heartbeats, because the leader would never read the reports
 		return api.HeartbeatResponse{}, err
 	}
 
@@ -81,6 +81,9 @@ func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat)
 	if err := validateHeartbeat(h); err != nil {
 		return err
 	}
+	if err := n.usable(); err != nil {
+		return err
+	}
 	response, err := n.renew(ctx, caller, []api.Heartbeat{h})
 	switch {
 	case err != nil:
@@ -101,9 +104,6 @@ func (n *Node) HeartbeatOne(ctx context.Context, caller Caller, h api.Heartbeat)
 func (n *Node) renew(
 	ctx context.Context, caller Caller, heartbeats []api.Heartbeat,
 ) (response api.HeartbeatResponse, err error) {
-	if err := n.usable(); err != nil {
-		return response, err
-	}
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return response, err
 	}
