@@ -25,9 +25,10 @@ import (
 // Each version has added the following:
 //
 //   - 1: Muster 0.1.
-//   - 2: A restore keeps automatic rollouts and their verdicts. Rollouts can't be disabled while a
-//     rejected version runs, and do not count stale entries and invalid versions as their baseline.
-//     [DecideRollout] can restore the cap and forget a canary, and has more reasons.
+//   - 2: A restore keeps instances with a live lease, and automatic rollouts with their verdicts.
+//     Rollouts can't be disabled while a rejected version runs, and do not count stale entries and
+//     invalid versions as their baseline. [DecideRollout] can restore the cap and forget a canary,
+//     and has more reasons.
 const CommandVersion = 2
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a
@@ -111,7 +112,7 @@ type Result struct {
 	Policy  *registry.Policy   // after a change of a policy or a rollout; nil after a deletion
 
 	// Restored means that a restore has replaced the state.
-	// All instances then have Index as their index.
+	// All instances then have Index as their ModifyIndex.
 	Restored bool
 }
 

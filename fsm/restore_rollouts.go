@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
@@ -28,20 +27,6 @@ type rolloutRestore struct {
 
 func newRolloutRestore(live *catalog.State, at registry.Revision) *rolloutRestore {
 	return &rolloutRestore{live: live, at: at, static: map[string]map[string]bool{}}
-}
-
-// isOutdated reports whether an instance of the backup would give its own version to a running
-// process whose version is not accepted. That process registers again at its next heartbeat.
-func (r *rolloutRestore) isOutdated(saved *registry.Instance) bool {
-	policy := r.live.Policy(saved.Service)
-	if policy.RolloutDuration() == 0 {
-		return false
-	}
-	live, err := r.live.Instance(saved.Service, saved.ID)
-	if err != nil || live.Lease == nil || live.Expired {
-		return false
-	}
-	return !eligible.IsAccepted(policy, live) && live.Version() != saved.Version()
 }
 
 // addInstance must get all instances of the backup before the other methods are called.

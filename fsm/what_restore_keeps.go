@@ -37,8 +37,8 @@ func (s restoreStep) commit(t *txn) error {
 	return nil
 }
 
-// readStaged returns the state in the staged snapshot.
-// All indexes in its registry are set to the index of the entry.
+// readStaged returns the state in the staged snapshot, with what a restore keeps of the present one.
+// All indexes from the snapshot's registry are set to the index of the entry.
 //
 // It validates the records like [Inspect], because another node can stage any bytes. So a change of
 // the rules for a stored record needs a new command version.
@@ -61,18 +61,28 @@ func readStaged(t *txn, checksum []byte) (store.State, error) {
 	txn.SetTime(e.time())
 	loader := state.Loader()
 	rollouts := newRolloutRestore(state.Registry, t.revision())
+	leases := newLeaseRestore(t)
 	loader.Registry.Visit = func(i *registry.Instance) {
-		if t.follows(2) && rollouts.isOutdated(i) {
+		if leases.replaces(i) {
 			return
 		}
 		rollouts.addInstance(i)
 		resetRestoredInstance(i, e.index)
-		txn.Restore(i)
+		leases.add(txn, i)
 	}
 	backup, _, err := readSnapshot(io.MultiReader(readers...), loader)
 	if err != nil {
 		return backup, fmt.Errorf("%w: cannot read staged snapshot: %w; nothing was changed", fault.ErrConflict, err)
 	}
+
+	for _, m := range leases.hostMaintenances(backup.Registry) {
+		m.CreateIndex = e.index
+		m.ModifyIndex = e.index
+		if err := txn.RestoreHostMaintenance(m); err != nil {
+			return backup, err
+		}
+	}
+	leases.keepLive(txn)
 
 	// Drop a maintenance that is retained for a registered instance. The deregistration of that
 	// instance would retain a second one with the same key.
@@ -91,14 +101,6 @@ func readStaged(t *txn, checksum []byte) (store.State, error) {
 	}
 	if t.follows(2) {
 		if err := rollouts.keepLive(txn); err != nil {
-			return backup, err
-		}
-	}
-	for m := range backup.Registry.HostMaintenances() {
-		restored := *m
-		restored.CreateIndex = e.index
-		restored.ModifyIndex = e.index
-		if err := txn.RestoreHostMaintenance(restored); err != nil {
 			return backup, err
 		}
 	}

@@ -273,13 +273,15 @@ func (m *model) backupOrRestore(t *rapid.T) {
 	}
 	before := m.policy().Rollouts
 	m.restore(m.backupData)
-	m.backupData, m.instances = nil, m.backupInstances
+	maps.DeleteFunc(m.instances, func(_ string, i modelInstance) bool { return i.expired })
+	maps.Copy(m.instances, m.backupInstances)
+	m.backupData = nil
 	for _, r := range before {
 		if after := m.policy().Rollouts.Find(r.Version); after == nil || *after != r {
 			t.Fatalf("the restore has changed %+v to %+v", r, after)
 		}
 	}
-	// The instances of the backup are dead, unless they register again. The grace period is over before the next event.
+	// All instances stop, the live ones and those of the backup. The grace period is over before the next event.
 	for _, id := range slices.Sorted(maps.Keys(m.instances)) {
 		m.deregister(id)
 	}

@@ -288,7 +288,9 @@ func TestTransitions(t *testing.T) {
 			i.ID, i.Lease = "1.a", &registry.Lease{TTL: registry.Duration(time.Hour)}
 			c.must(send(c, apiclient.Register(i)))
 			c.restore(backup)
-			c.wantError(send(c, apiclient.GetInstance(service, "1.a")), registry.ErrInstanceNotFound, "1.a")
+			if got, _ := c.leader.Machine.Catalog().State().Instance(service, "1.a"); got.Version() != "2" {
+				c.t.Fatalf("the process has the version %s, want 2", got.Version())
+			}
 			c.must(send(c, apiclient.GetInstance(service, "1.b")))
 		},
 		"the live setting wins over the split of a backup": func(c *cluster) {

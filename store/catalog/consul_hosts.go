@@ -117,11 +117,7 @@ func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Inst
 		return c.New
 	}
 
-	follow := operation.FollowHost{MaintenanceFor: t.next.MaintenanceFor}
-	if c.New.Consul != nil {
-		follow.Record = t.hostRecord(c.New.Consul.Host)
-	}
-	next, _ := follow.Next(c.New, at) // can't fail
+	next := t.inheritFromHost(c.New, at)
 	if c.Old == nil {
 		return next
 	}
@@ -132,6 +128,23 @@ func (t *Txn) onItsHost(c operation.Change, at registry.Revision) *registry.Inst
 		next.StatusSince = c.Old.StatusSince
 	}
 	return next
+}
+
+// inheritFromHost returns a copy of an instance that follows its host, and is modified at a
+// revision.
+func (t *Txn) inheritFromHost(i *registry.Instance, at registry.Revision) *registry.Instance {
+	follow := operation.FollowHost{MaintenanceFor: t.next.MaintenanceFor}
+	if i.Consul != nil {
+		follow.Record = t.hostRecord(i.Consul.Host)
+	}
+	next, _ := follow.Next(i, at) // can't fail
+	return next
+}
+
+// RestoreOnItsHost is like [Txn.Restore] for an instance that comes from another state than its
+// host. The record and the maintenance of the host must be stored already.
+func (t *Txn) RestoreOnItsHost(i *registry.Instance, at registry.Revision) {
+	t.Restore(t.inheritFromHost(i, at))
 }
 
 // followHost updates the instances on a host after a change of its record.
