@@ -104,7 +104,7 @@ func New(c Config) *Node {
 	n.limits = newLimits(n)
 	c.Machine.SetCapacity(c.Memory.State())
 
-	lessor := lease.NewLessor(c.Name, c.Machine.RecentlyRestored, n.limits.connections.Reconnecting)
+	lessor := lease.NewLessor(c.Name, c.Machine.RecentlyRestored)
 	cluster := leaseCluster{Log: c.Log, Peers: c.Peers, node: n}
 	n.leases = lease.NewManager(cluster, lessor, n.Decide, n.state, c.Logger)
 	n.heartbeats = lease.NewForwarder(cluster, c.Name)
@@ -148,6 +148,7 @@ func (n *Node) Run(ctx context.Context) {
 	running.Go(func() { n.rollouts.Run(ctx) })
 	running.Go(func() { n.detectIncidents(ctx) })
 	running.Go(func() { n.heartbeats.Run(ctx) })
+	running.Go(func() { n.heartbeats.ReportCrowds(ctx, n.limits.connections.Crowded) })
 	running.Go(func() { n.machine.AbortStalledRestores(ctx, n.log.ProposeAsLeader, n.config.Logger) })
 	running.Go(func() { n.machine.SettleRestores(ctx, n.log.ProposeAsLeader) })
 	running.Wait()

@@ -34,9 +34,6 @@ func (l *Lessor) due(limit int) (term uint64, ops []operation.Operation) {
 	if l.suspended {
 		return term, nil
 	}
-	if l.reconnecting() {
-		l.firstTTLStart = now
-	}
 
 	for checks := 1; len(ops) < limit; checks++ {
 		lease := l.wheel.fire(now)

@@ -113,7 +113,8 @@ func (l *Lessor) transfer(term uint64) []leaseAge {
 		if lease.instance.expired {
 			continue
 		}
-		age := leaseAge{Lease: lease.name(), Age: l.clock.elapsed - l.periodStart(lease)}
+		start := l.periodStart(lease) + l.crowdDelay(lease)
+		age := leaseAge{Lease: lease.name(), Age: max(l.clock.elapsed-start, 0)}
 		if lease.term == l.term {
 			age.Via = lease.via
 		}

@@ -17,6 +17,7 @@ import (
 const (
 	callRenew    rpc.Method[renewRequest, []result]      = "lease-renew"
 	callPing     rpc.Method[rpc.None, rpc.None]          = "lease-ping"
+	callCrowd    rpc.Method[rpc.None, rpc.None]          = "lease-crowd"
 	callTransfer rpc.Method[transferRequest, []leaseAge] = "lease-transfer"
 )
 
@@ -97,6 +98,7 @@ func NewManager(
 func (m *Manager) HandleCalls(s rpc.Server) {
 	callRenew.Handle(s, m.handleRenew)
 	callPing.Handle(s, func(context.Context, rpc.None) (rpc.None, error) { return rpc.None{}, nil })
+	callCrowd.Handle(s, m.handleCrowd)
 	callTransfer.Handle(s, m.handleTransfer)
 }
 

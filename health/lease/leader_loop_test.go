@@ -60,7 +60,7 @@ func testWithCluster(t *testing.T, test func(t *testing.T, c *testCluster)) {
 		var running sync.WaitGroup
 		never := func() bool { return false }
 		for _, id := range []string{"n1", "n2", "n3"} {
-			n := &testNode{testCluster: c, id: id, elected: make(chan struct{}, 1), lessor: NewLessor(id, never, never)}
+			n := &testNode{testCluster: c, id: id, elected: make(chan struct{}, 1), lessor: NewLessor(id, never)}
 			n.manager = NewManager(n, n.lessor, n.propose, c.currentState, slog.New(slog.DiscardHandler))
 			n.forwarder = NewForwarder(n, id)
 			c.nodes[id] = n

@@ -36,8 +36,6 @@ type Connections struct {
 	log     *slog.Logger
 	warning rate.Sometimes
 	closed  atomic.Uint64
-	started time.Time
-	notice  sync.Once // logs that clients are reconnecting
 
 	node, handshakes *queue
 	lateHandshakes   atomic.Uint64
@@ -46,8 +44,7 @@ type Connections struct {
 	mu        sync.Mutex
 	open      map[*Conn]struct{}
 	addresses map[string]*address
-	peak      int       // the most connections so far, rounded down to a multiple of peakStep
-	peakTime  time.Time // when the peak was reached
+	crowd     crowd
 }
 
 // address is the source of one or more connections.
@@ -65,7 +62,6 @@ func NewConnections(limit int, memory *Memory, log *slog.Logger) *Connections {
 		memory:     memory,
 		log:        log,
 		warning:    rate.Sometimes{Interval: time.Minute},
-		started:    time.Now(),
 		node:       newQueue(nodeSlots * runtime.GOMAXPROCS(0)),
 		handshakes: newQueue(max(runtime.GOMAXPROCS(0)/2, 1)),
 		open:       map[*Conn]struct{}{},
@@ -104,7 +100,10 @@ func (l listener) Accept() (net.Conn, error) {
 	}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 
-	excess := l.all.add(c, ip)
+	excess, beginsCrowd := l.all.add(c, ip)
+	if beginsCrowd {
+		l.all.log.Info("many clients are connecting; allowing extra time for their heartbeats")
+	}
 	for _, other := range excess {
 		_ = other.Close()
 	}
@@ -116,18 +115,11 @@ func (l listener) Accept() (net.Conn, error) {
 				"hint", "raise the open file limit (ulimit -n) or give the node more memory")
 		})
 	}
-
-	if l.all.Reconnecting() {
-		l.all.notice.Do(func() {
-			l.all.log.Info("many clients are reconnecting; allowing extra time for their first heartbeats",
-				"limit", startPeriod)
-		})
-	}
 	return c, nil
 }
 
 // add counts a connection, and returns the connections that must be closed.
-func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
+func (cs *Connections) add(c *Conn, ip string) (excess []*Conn, beginsCrowd bool) {
 	cs.mu.Lock()
 	defer cs.mu.Unlock()
 	if cs.addresses[ip] == nil {
@@ -141,14 +133,11 @@ func (cs *Connections) add(c *Conn, ip string) (excess []*Conn) {
 
 	cs.node.connections.Add(1)
 	cs.open[c] = struct{}{}
-	if len(cs.open) >= cs.peak+peakStep {
-		cs.peak = len(cs.open)
-		cs.peakTime = time.Now()
+	beginsCrowd = cs.crowd.count(len(cs.open))
+	if len(cs.open) > cs.limit {
+		excess = cs.chooseExcess()
 	}
-	if len(cs.open) <= cs.limit {
-		return nil
-	}
-	return cs.chooseExcess()
+	return excess, beginsCrowd
 }
 
 func (cs *Connections) remove(c *Conn) {

@@ -107,16 +107,3 @@ func TestUnfinishedHeadersCount(t *testing.T) {
 		t.Errorf("after the headers: %v and %d bytes, want neither", err, m.Used())
 	}
 }
-
-func TestReconnectingClientsAreLoggedOnce(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var log strings.Builder
-		cs := NewConnections(1000, newMemory(), slog.New(slog.NewTextHandler(&log, nil)))
-		for open := 1; open <= 2*peakStep; open++ {
-			connect(cs, "127.0.0.1")
-			if got, want := strings.Count(log.String(), "first heartbeats"), min(open/peakStep, 1); got != want {
-				t.Fatalf("got %d log lines at %d connections, want %d", got, open, want)
-			}
-		}
-	})
-}
