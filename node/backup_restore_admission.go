@@ -96,7 +96,7 @@ func (n *Node) Restore(
 		log.WarnContext(ctx, "failed to restore snapshot", "error", err)
 		return api.RestoreResponse{}, err
 	}
-	n.awaitOwnWrite(ctx, restored.Index)
+	n.awaitOwnWrite(ctx, n.acknowledged.Load())
 	state := n.state()
 	isEnabled := func(service string) bool { return state.Policy(service).RolloutDuration() > 0 }
 	return api.RestoreResponse{

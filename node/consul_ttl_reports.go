@@ -20,7 +20,7 @@ func (n *Node) ReportCheck(ctx context.Context, caller Caller, id string, report
 	i, err := hosts.AgentCheck(id)
 	found := err == nil && i != nil
 	if found && i.Check(id).TTL > 0 {
-		if err := n.writeAndApply(ctx, caller, reportOn(i, id, report)); !isOutdated(err) {
+		if err := n.writeWithRetries(ctx, caller, reportOn(i, id, report)); !isOutdated(err) {
 			return err
 		}
 	}

@@ -47,7 +47,7 @@ type draft struct {
 
 // Edit calls change with a state that has all acknowledged writes, and commits its changes as
 // [Node.Write] does. If another write changes one of the instances in between, Edit calls change
-// again. Afterwards, this node shows the changes unless it is far behind.
+// again.
 func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error) error {
 	for range maxEditTries {
 		view, err := n.readBeforeWrite(ctx, caller)
@@ -152,21 +152,16 @@ func afterPartialWrite(err error) error {
 func (n *Node) writeInChunks(ctx context.Context, caller Caller, ops []operation.Operation) error {
 	// Only the removal of a large host needs several writes.
 	for chunk := range slices.Chunk(ops, api.MaxOperations) {
-		if err := n.writeAndApply(ctx, caller, chunk...); err != nil {
+		if err := n.writeWithRetries(ctx, caller, chunk...); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// writeAndApply writes, and waits briefly until this node has applied the write. It is for the
-// clients of Consul's API, which send neither idempotency keys nor a minimum index for their next
-// read.
-func (n *Node) writeAndApply(ctx context.Context, caller Caller, ops ...operation.Operation) error {
-	result, err := n.Write(ctx, caller, WriteRequest{Operations: ops, fromEdit: true})
-	if err == nil {
-		n.awaitOwnWrite(ctx, result.Index)
-	}
+// writeWithRetries is for the clients of Consul's API, which send no idempotency keys.
+func (n *Node) writeWithRetries(ctx context.Context, caller Caller, ops ...operation.Operation) error {
+	_, err := n.Write(ctx, caller, WriteRequest{Operations: ops, fromEdit: true})
 	return err
 }
 

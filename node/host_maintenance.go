@@ -138,6 +138,5 @@ func (n *Node) commitHostMaintenance(ctx context.Context, view View, host string
 		return err
 	}
 	s.SetAttributes(span.Index.Int64(int64(result.Index)))
-	n.awaitOwnWrite(ctx, result.Index)
 	return nil
 }

@@ -83,7 +83,8 @@ type Node struct {
 	limits      *limits
 	filters     filtercache.Cache[string, *registry.Filter] // by expression
 
-	memberCache atomic.Pointer[memberList]
+	memberCache  atomic.Pointer[memberList]
+	acknowledged atomic.Pointer[ownWrite] // the write with the highest index; nil before the first
 
 	revocations   *revocations
 	catchUps      singleflight.Group // see [Node.catchUp]

@@ -64,7 +64,7 @@ func TestReadsOfAFollowerThatIsBehind(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t)
 			c.follower.Pause()
-			write(t, c.follower, 0, registration("a"))
+			write(t, c.leader, 0, registration("a"))
 			time.Sleep(time.Second)
 			if view := read(t, c.follower, node.Consistency{}); len(slices.Collect(view.Services())) != 0 ||
 				view.Age != time.Second {

@@ -26,7 +26,8 @@ const (
 )
 
 // Consistency is what a read requires of the state.
-// The zero value accepts any state after the node has caught up.
+// The zero value accepts any state after the node has caught up, but waits briefly for the writes
+// that this node has acknowledged; see [Node.awaitOwnWrite].
 type Consistency struct {
 	// Linearizable requires a state that includes every write that was acknowledged before the
 	// read.
@@ -112,6 +113,7 @@ func (n *Node) view(caller Caller, c Consistency, confirmedAt time.Time) (View, 
 func (n *Node) waitForConsistency(
 	ctx context.Context, caller Caller, c Consistency,
 ) (confirmedAt time.Time, err error) {
+	acknowledged := n.acknowledged.Load() // Later writes must not prolong the wait.
 	ours := n.ClusterID()
 	bothKnown := c.Cluster != "" && ours != ""
 	if bothKnown && c.Cluster != ours {
@@ -126,11 +128,13 @@ func (n *Node) waitForConsistency(
 	}
 	if c.Linearizable {
 		confirmedAt = time.Now()
-		err = n.waitForReadIndex(ctx)
-	} else if c.Latest && n.HasLeader() {
+		return confirmedAt, n.waitForReadIndex(ctx)
+	}
+	if c.Latest && n.HasLeader() {
 		n.tryCatchUp(ctx)
 	}
-	return confirmedAt, err
+	n.awaitOwnWrite(ctx, acknowledged)
+	return confirmedAt, nil
 }
 
 // tryCatchUp waits until this node has applied what the leader has, but not for long.
@@ -208,12 +212,6 @@ func (n *Node) waitForIndex(
 		return cause
 	}
 	return err
-}
-
-// awaitOwnWrite waits briefly until this node has applied a write.
-// It returns no error, because the write is committed in any case.
-func (n *Node) awaitOwnWrite(ctx context.Context, index uint64) {
-	_ = n.waitForIndex(ctx, index, leaderContactWait, func() error { return nil })
 }
 
 func (n *Node) notCaughtUp() error {

@@ -55,11 +55,11 @@ func (n *Node) changeTokens(ctx context.Context, command fsm.Command) error {
 	if err := n.usable(); err != nil {
 		return err
 	}
-	result, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) {
-		return n.log.Propose(ctx, command)
+	_, err := withWriteTimeout(ctx, func(ctx context.Context) (fsm.Result, error) {
+		return n.proposeAndRemember(ctx, command)
 	})
 	if err == nil {
-		n.awaitOwnWrite(ctx, result.Index)
+		n.awaitOwnWrite(ctx, n.acknowledged.Load()) // Authentication does not wait as reads do.
 	}
 	return err
 }

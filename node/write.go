@@ -162,7 +162,7 @@ func (n *Node) propose(ctx context.Context, command fsm.Command) (fsm.Result, er
 			return fsm.Result{}, err
 		}
 	}
-	return n.log.Propose(ctx, command)
+	return n.proposeAndRemember(ctx, command)
 }
 
 func (n *Node) authorizeWrite(caller Caller, r WriteRequest) error {
