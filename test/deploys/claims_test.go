@@ -7,19 +7,13 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api/apiclient"
-	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/node/timeline"
 	"github.com/musterhq/muster/registry"
 )
 
-const (
-	// learningTime is how long callers may need to learn of a verdict, and processes to register again after a fault.
-	learningTime = 15 * time.Second
-
-	// expiryTime is how long the lease of a dead process may last after a fault. A restore postpones it by a minute.
-	expiryTime = time.Minute + 2*client.DefaultTTL
-)
+// learningTime is how long callers may need to learn of a verdict, and processes to register again after a fault.
+const learningTime = 15 * time.Second
 
 // truth is what the monitor has seen.
 type truth struct {
@@ -91,10 +85,10 @@ func (w *world) checkGoodNews(news string) {
 }
 
 func (w *world) checkReadiness(s *slot, p *process) {
-	var wasDown, wasHeld, wasRestored bool
+	var wasDown, wasHeld bool
 	w.locked(func() {
 		wasDown = w.isDown || time.Since(w.downAt) < 3*time.Second
-		wasHeld, wasRestored = s.hasHoldCache, time.Since(w.restoredAt) < time.Second
+		wasHeld = s.hasHoldCache
 	})
 	i := w.entryOf(p)
 	if p.registration.Status().LastHeartbeat.IsZero() {
@@ -102,7 +96,7 @@ func (w *world) checkReadiness(s *slot, p *process) {
 	}
 	switch {
 	case i == nil && wasDown && !wasHeld: // The one exception.
-	case i == nil && !wasDown && !wasRestored:
+	case i == nil && !wasDown:
 		w.claim("an instance is ready, but not registered")
 	case i != nil && i.Maintenance.Enabled: // It gets no calls, and 'maintenance off' has the last word.
 	default:
@@ -181,22 +175,4 @@ func (w *world) isUncappedAndBroken(ctx context.Context, r registry.Rollout) boo
 	response, _ := apiclient.Do(ctx, w.operator, apiclient.GetRollout(service, newVersion))
 	progress := response.Body.Progress
 	return progress != nil && progress.Canary.Failed >= 4 && progress.Baseline.Successful >= 2*progress.Canary.Failed
-}
-
-func (w *world) checkLeases() {
-	for _, p := range w.processes() {
-		isCalm := false
-		w.locked(func() { isCalm = w.hasBeenCalm(learningTime) })
-		if i := w.entryOf(p); isCalm && i != nil && i.Expired {
-			w.claim("a lease has expired although its heartbeats arrive")
-		}
-	}
-	w.locked(func() {
-		for _, s := range w.slots {
-			isLongDead := s.process == nil && time.Since(s.stoppedAt) > expiryTime && w.hasBeenCalm(expiryTime)
-			if i, err := w.state().Instance(service, s.address.String()); isLongDead && err == nil && !i.Expired {
-				w.Errorf("false claim: %s is alive", i.ID)
-			}
-		}
-	})
 }

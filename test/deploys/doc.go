@@ -13,7 +13,10 @@
 //   - A rejected version answers a call while an accepted one could, after the callers have had
 //     time to learn of the verdict.
 //   - An instance that no caller can discover is ready, although the registry is up.
-//   - A lease expires although its heartbeats arrive, or stays long after its process has gone.
+//   - A running process loses its instance or its lease, even for a moment or while a crowd of
+//     clients delays its heartbeats.
+//   - A process that has died keeps its lease for longer than a TTL, beyond the documented delays
+//     for an election, a restore and a crowd.
 //   - A canary that fails every call has no cap, or a start is extended forever.
 //
 // Two limits from docs/reference/rollouts.md apply. Reports are never lost for a whole rollout, and

@@ -28,20 +28,22 @@ const (
 	reenable      faultKind = "disable and enable" // It happens only after a rejection.
 	reboot        faultKind = "reboot"
 	election      faultKind = "election"
+	crowd         faultKind = "crowd" // Many clients connect to one node, and no heartbeat gets through.
 )
 
-var faultKinds = []faultKind{refusal, outage, lostReports, excessReports, restore, reenable, reboot, election}
+var faultKinds = []faultKind{refusal, outage, lostReports, excessReports, restore, reenable, reboot, election, crowd}
 
 // disturbance is what the faults are doing to the registry.
 type disturbance struct {
 	refuseWrite func(http.ResponseWriter) // nil unless writes are refused
 	refuseAll   func(http.ResponseWriter) // nil unless no node can be reached
 	reportLoss  float64
+	isCrowded   bool
 	isDown      bool
 	downAt      time.Time // when the last outage ended
 
-	calmSince  time.Time // when the registry last began to tell the truth about the instances again
-	restoredAt time.Time
+	calmSince time.Time // when the registry last began to tell the truth about the instances again
+	ttlsBegin time.Time // the latest time at which the documentation lets the TTLs of all leases begin again
 }
 
 func (w *world) refusesWrites() (does bool) {
@@ -72,6 +74,8 @@ func (w *world) withFaults(handler http.Handler) http.Handler {
 			d.refuseAll(response)
 		case isWrite && d.refuseWrite != nil:
 			d.refuseWrite(response)
+		case isHeartbeat && d.isCrowded && bytes.Contains(body, []byte(`"id"`)):
+			closeConnection(response)
 		case isHeartbeat && bytes.Contains(body, []byte(`"calls"`)) && w.happens(d.reportLoss):
 			closeConnection(response)
 		default:
@@ -123,7 +127,27 @@ func (w *world) cause(ctx context.Context, kind faultKind, earlyBackup []byte) {
 		w.restart(exit, w.between(10, 70))
 	case election:
 		w.elect()
+	case crowd:
+		w.causeCrowd(ctx)
 	}
+}
+
+// restartTTLs allows all leases a full TTL from a time in the future.
+func (w *world) restartTTLs(after time.Duration) {
+	w.locked(func() { w.ttlsBegin = latest(w.ttlsBegin, time.Now().Add(after)) })
+}
+
+func (w *world) causeCrowd(ctx context.Context) {
+	var url string
+	w.locked(func() { url, w.isCrowded = oneOf(w.random, w.urls...), true })
+	w.restartTTLs(crowdGrace)
+	for range 600 {
+		conn, err := w.network.DialContext(ctx, "tcp", strings.TrimPrefix(url, "http://"))
+		w.must(err)
+		defer conn.Close()
+	}
+	time.Sleep(w.between(10, 25))
+	w.locked(func() { w.isCrowded = false })
 }
 
 func (w *world) elect() {
@@ -133,6 +157,7 @@ func (w *world) elect() {
 			leader = w.leader
 		}
 	})
+	w.restartTTLs(0)
 	w.log.SetLeader(leader)
 }
 
@@ -152,9 +177,11 @@ func (w *world) restore(ctx context.Context, backup []byte) {
 	if w.happens(0.5) {
 		backup = w.backup()
 	}
-	w.locked(func() { w.calmSince, w.restoredAt = time.Now(), time.Now() })
+	w.locked(func() { w.calmSince = time.Now() })
+	w.restartTTLs(restoreGrace)
 	_, err := apiclient.RestoreSnapshot(ctx, w.operator, "", time.Minute, bytes.NewReader(backup), int64(len(backup)))
 	w.note("restored: %v", err)
+	w.checkLeases() // The next heartbeat would hide a removal.
 }
 
 // floodReports makes the leader drop reports.

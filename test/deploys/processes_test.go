@@ -20,8 +20,7 @@ type slot struct {
 	address *net.TCPAddr
 	action  chan struct{} // the lock for a stop and a start; a mutex would stop the virtual time
 
-	process      *process // nil while none runs
-	stoppedAt    time.Time
+	process      *process  // nil while none runs
 	hasHoldCache bool      // whether a process of the new version was held, and none has been ready since
 	isReady      bool      // whether a process of the new version has been ready
 	extendedAt   time.Time // when a process last asked its supervisor for more time
@@ -36,6 +35,7 @@ type process struct {
 	id           string
 	client       *client.Client       // nil if the process is registered without a lease
 	registration *client.Registration // likewise
+	lease        *lease               // likewise
 }
 
 func (w *world) isBroken(p *process) bool { return p.isNew && w.build != good }
@@ -91,13 +91,21 @@ func (w *world) startFleet() {
 	time.Sleep(time.Second)
 }
 
-// start starts a process that registers itself, and waits for its readiness in the background.
-func (w *world) start(s *slot, isNew bool) {
-	i := w.instanceAt(s, isNew)
-	p := &process{isNew: isNew, id: i.ID, client: w.newClient(i.Address)}
+// register starts a process that keeps an instance registered.
+func (w *world) register(i registry.Instance) *process {
+	p := &process{id: i.ID, client: w.newClient(i.Address)}
 	var err error
 	p.registration, err = p.client.Register(w.Context(), i, client.InBackground())
 	w.must(err)
+	p.lease = w.followLease(i, p.registration)
+	return p
+}
+
+// start starts a process that registers itself, and waits for its readiness in the background.
+func (w *world) start(s *slot, isNew bool) {
+	i := w.instanceAt(s, isNew)
+	p := w.register(i)
+	p.isNew = isNew
 	w.locked(func() { s.process = p })
 	w.checkStaleEntry(s)
 	if !isNew {
@@ -143,6 +151,7 @@ func (w *world) stop(s *slot, exit *registry.Exit) {
 	if p != nil && p.registration != nil {
 		ctx, cancel := context.WithTimeout(w.Context(), 5*time.Second)
 		defer cancel()
+		w.locked(func() { p.lease.isStopping = true })
 		var err error
 		if exit == nil {
 			err = p.registration.Drain(ctx)
@@ -156,11 +165,17 @@ func (w *world) stop(s *slot, exit *registry.Exit) {
 
 func (w *world) kill(s *slot) {
 	var p *process
-	w.locked(func() { p, s.process, s.stoppedAt = s.process, nil, time.Now() })
+	w.locked(func() { p, s.process = s.process, nil })
 	if p != nil && p.client != nil {
-		_ = p.client.Close()
+		w.end(p)
 	}
 	w.checkStaleEntry(s)
+}
+
+// end ends a process without a deregistration.
+func (w *world) end(p *process) {
+	w.locked(func() { p.lease.isStopping, p.lease.endedAt = true, time.Now() })
+	_ = p.client.Close()
 }
 
 // restart stops the newest process of the new version, and starts it again after a while.

@@ -47,12 +47,14 @@ type world struct {
 	leader *memlog.Member // stays while there is none
 	events []string
 	slots  []*slot
+	leases map[instanceKey]*lease // of the newest process with each ID
 	disturbance
 	truth
 }
 
 func newWorld(t *testing.T, s scenario, random *rand.Rand) *world {
 	w := &world{T: t, scenario: s, began: time.Now(), random: testutil.ForkRand(random), log: memlog.New("C1")}
+	w.leases = map[instanceKey]*lease{}
 	t.Cleanup(w.log.Close)
 	for n := range 3 {
 		listener := w.network.Listen()
@@ -60,6 +62,7 @@ func newWorld(t *testing.T, s scenario, random *rand.Rand) *world {
 		member := w.log.Join(fmt.Sprint("n", n+1), url)
 		api, err := musterhttp.New(musterhttp.Config{Node: member.Node})
 		w.must(err)
+		listener = member.Node.LimitConnections(listener)
 		server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: w.withFaults(api.Handler())}}
 		server.Start()
 		t.Cleanup(server.Close)
@@ -172,6 +175,7 @@ func (w *world) run() outcome {
 	w.must(w.setDuration(ctx, w.duration))
 	earlyBackup := w.backup()
 	w.startCallers(ctx)
+	w.running.Go(func() { w.runBystanders(ctx) })
 	w.running.Go(func() { w.monitor(ctx) })
 	time.Sleep(w.between(6, 11))
 

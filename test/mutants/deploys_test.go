@@ -59,4 +59,11 @@ var deployMutants = []mutant{
 		replace("node/rollout/readings.go", "return deregister.Exit.Failed()", "return true")),
 	foundByDeploys("d16", "the start of an undecided canary is extended", "extended forever",
 		replace("client/hold.go", "e.Pending = !r.Progress.NeedsOperator", "e.Pending = true")),
+	foundByDeploys("d17", "a restore removes live instances", "a running process has lost",
+		replace("fsm/restore_leases.go", "if !t.follows(2) {", "if true {")),
+	foundByDeploys("d18", "a crowd at a follower earns no grace", "a running process has lost",
+		replace("node/node.go", "n.limits.connections.Crowded)",
+			"func() bool { return n.LeaderTerm() != 0 && n.limits.connections.Crowded() })")),
+	foundByDeploys("d19", "a crowd never ends", "a dead process keeps",
+		replace("node/quota/crowd.go", "return time.Now().Before(cs.crowd.until)", "return !cs.crowd.until.IsZero()")),
 }
