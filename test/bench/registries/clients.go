@@ -35,6 +35,9 @@ type fleet struct {
 	workers []*worker
 	minute  time.Duration // the unit of the phases; shorter in trial runs
 
+	atFollowers bool     // The clients can't connect to the leader.
+	closed      []string // the addresses that refuse the clients' connections
+
 	floodResponses atomic.Int64
 }
 
@@ -61,12 +64,9 @@ type phase struct {
 	connections, elections, expired int
 }
 
-// measureFleet starts clients on an empty cluster, and takes them through the selected phases. It
-// ends early if clients are missing after a phase.
-func measureFleet(
-	ctx context.Context, c *cluster, clients int, minute time.Duration, phases *regexp.Regexp,
-) (r fleetResult, err error) {
-	f := &fleet{cluster: c, clients: clients, minute: minute}
+// measure starts clients on an empty cluster, and takes them through the selected phases. It ends
+// early if clients are missing after a phase.
+func (f *fleet) measure(ctx context.Context, phases *regexp.Regexp) (r fleetResult, err error) {
 	defer func() {
 		for _, w := range f.workers {
 			w.kill()
@@ -92,7 +92,7 @@ func measureFleet(
 	}
 	if phases.MatchString("flood") {
 		r.flood, err = f.measurePhase(ctx, "flood", f.floodLeader)
-		r.floodRate = float64(f.floodResponses.Load()) / (minute / 2).Seconds()
+		r.floodRate = float64(f.floodResponses.Load()) / (f.minute / 2).Seconds()
 	}
 	return r, err
 }
@@ -128,7 +128,7 @@ func (f *fleet) measurePhase(
 
 func (f *fleet) status(since time.Time) (sum workerStatus, err error) {
 	for _, w := range f.workers {
-		s, err := w.status(since)
+		s, err := w.status(workerRequest{Since: since, Closed: f.closed})
 		if err != nil {
 			return sum, fmt.Errorf("a process with clients has failed: %w", err)
 		}
@@ -212,10 +212,10 @@ func (f *fleet) startClients(ctx context.Context, _ *phase) error {
 	if _, err := f.call(ctx, f.hosts[0], http.MethodPut, drainedPath, `{"address":"10.0.0.1","port":1}`); err != nil {
 		return err
 	}
-	job := workerJob{CAFile: f.caFile, Token: f.token}
-	for _, host := range f.hosts {
-		job.Addrs = append(job.Addrs, host+clientPort)
+	if err := f.closeLeader(ctx); err != nil {
+		return err
 	}
+	job := workerJob{Addrs: f.addresses(), Closed: f.closed, CAFile: f.caFile, Token: f.token}
 	for ; job.First < f.clients; job.First += job.Count {
 		job.Count = min(clientsPerWorker, f.clients-job.First)
 		w, err := startWorker(job, clientCPU)
@@ -227,7 +227,30 @@ func (f *fleet) startClients(ctx context.Context, _ *phase) error {
 	return nil
 }
 
+func (f *fleet) addresses() (all []string) {
+	for _, host := range f.hosts {
+		all = append(all, host+clientPort)
+	}
+	return all
+}
+
+// closeLeader leaves the clients only the followers, if the fleet is meant to. They learn of it with the next status.
+func (f *fleet) closeLeader(ctx context.Context) error {
+	if !f.atFollowers {
+		return nil
+	}
+	hosts, err := f.leaderFirst(ctx)
+	if err == nil {
+		f.closed = []string{hosts[leader] + clientPort}
+	}
+	return err
+}
+
 func (f *fleet) restartNodes(ctx context.Context, before *phase) (err error) {
+	if f.atFollowers {
+		f.closed = f.addresses() // Any node may become the leader.
+		_, err = f.status(time.Now())
+	}
 	for _, host := range f.hosts {
 		f.kill(host)
 	}
@@ -236,7 +259,7 @@ func (f *fleet) restartNodes(ctx context.Context, before *phase) (err error) {
 		err = errors.Join(err, f.start(host))
 	}
 	before.elections, before.expired = 1, 0 // The new processes count from 0, and need a first leader.
-	return err
+	return errors.Join(err, f.closeLeader(ctx))
 }
 
 // floodLeader opens connections to the leader as fast as it responds, each from another address.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"reflect"
+	"slices"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -31,7 +32,7 @@ const (
 	commonService = "service-common"
 )
 
-// worker is a process with SDK clients. It reads a [workerJob], and then responds to each time that it reads with a
+// worker is a process with SDK clients. It reads a [workerJob], and then responds to each [workerRequest] with a
 // [workerStatus].
 type worker struct {
 	process *exec.Cmd
@@ -40,10 +41,18 @@ type worker struct {
 }
 
 type workerJob struct {
-	Addrs         []string
+	Addrs, Closed []string
 	CAFile, Token string
 	First, Count  int // of the clients
 }
+
+type workerRequest struct {
+	Since  time.Time
+	Closed []string // the addresses that refuse new connections from now on
+}
+
+// closedAddresses is the last [workerRequest.Closed] of this process.
+var closedAddresses atomic.Pointer[[]string]
 
 type workerStatus struct {
 	Working     int // clients that watch, and have renewed their lease since the given time
@@ -66,8 +75,8 @@ func startWorker(job workerJob, cpus string) (*worker, error) {
 	return w, process.Start()
 }
 
-func (w *worker) status(since time.Time) (s workerStatus, err error) {
-	err = errors.Join(w.in.Encode(since), w.out.Decode(&s))
+func (w *worker) status(r workerRequest) (s workerStatus, err error) {
+	err = errors.Join(w.in.Encode(r), w.out.Decode(&s))
 	return s, err
 }
 
@@ -83,21 +92,23 @@ func runWorker(ctx context.Context) error {
 	if err := in.Decode(&job); err != nil {
 		return err
 	}
+	closedAddresses.Store(&job.Closed)
 	applications := make([]application, job.Count)
 	for n := range applications {
 		go func() { log.Fatal(applications[n].run(ctx, job, job.First+n)) }()
 	}
 	for {
-		var since time.Time
-		if err := in.Decode(&since); errors.Is(err, io.EOF) {
+		var r workerRequest
+		if err := in.Decode(&r); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
 			return err
 		}
+		closedAddresses.Store(&r.Closed)
 		var s workerStatus
 		for n := range applications {
 			s.Connections += int(applications[n].connections.Load())
-			if applications[n].works(since) {
+			if applications[n].works(r.Since) {
 				s.Working++
 			}
 		}
@@ -132,6 +143,9 @@ func (a *application) run(ctx context.Context, job workerJob, number int) error 
 		return err
 	}
 	setDial(c, func(ctx context.Context, network, address string) (net.Conn, error) {
+		if slices.Contains(*closedAddresses.Load(), address) {
+			return nil, &net.OpError{Op: "dial", Net: network, Err: syscall.ECONNREFUSED}
+		}
 		conn, err := dialerOf(number).DialContext(ctx, network, address)
 		if err == nil {
 			a.connections.Add(1)

@@ -59,7 +59,7 @@ func main() {
 		"compare the CPU time of Consul's API and of DNS with Consul instead")
 	flag.StringVar(&o.sizes, "sizes", "10000,100000,1000000", "numbers of instances for -growth, in rising order")
 	flag.BoolVar(&o.clients, "clients", false, "measure many SDK clients instead; the outage lasts 240 times -duration")
-	flag.StringVar(&o.fleets, "fleets", "5000,3500+tls", "numbers of clients for -clients")
+	flag.StringVar(&o.fleets, "fleets", "5000,3500+tls,3500+tls+followers", "numbers of clients for -clients")
 	flag.BoolVar(&o.worker, "worker", false, "run clients for another process with -clients")
 	flag.StringVar(&o.docs, "docs", "",
 		"output directory; by default docs/explanation, unless a flag limits or changes the measurements")
@@ -128,18 +128,23 @@ func runClients(ctx context.Context, o options) (err error) {
 	columns, versions := o.columns(o.fleets)
 	var results []fleetResult
 	for _, col := range columns {
-		number, secure := strings.CutSuffix(col.size, "+tls")
+		number, atFollowers := strings.CutSuffix(col.size, "+followers")
+		number, secure := strings.CutSuffix(number, "+tls")
 		clients, _ := strconv.Atoi(number)
 		if clients <= 0 {
-			return fmt.Errorf("-fleets has %q: use numbers such as 5000 or 5000+tls", col.size)
+			return fmt.Errorf("-fleets has %q: use numbers such as 5000, 5000+tls or 5000+tls+followers", col.size)
 		}
 		s, name := musterSystem("insecure", col.binary), humanize.Comma(int64(clients))
 		if secure {
 			s, name = secureSystem(col.binary), name+" with TLS"
 		}
+		if atFollowers {
+			name += ", at followers"
+		}
 		s.cpus = nodeCPU
 		err = errors.Join(err, withCluster(ctx, s, func(c *cluster) error {
-			r, err := measureFleet(ctx, c, clients, 240*o.duration, phases)
+			f := &fleet{cluster: c, clients: clients, atFollowers: atFollowers, minute: 240 * o.duration}
+			r, err := f.measure(ctx, phases)
 			r.name = name + col.suffix
 			results = append(results, r)
 			return err
