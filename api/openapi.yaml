@@ -1081,8 +1081,9 @@ paths:
       tags: [cluster]
       summary: Restore a snapshot
       description: >-
-        Replaces the instances of the whole cluster, at one index, with a snapshot of this or another cluster. By default, the cluster keeps
-        its tokens. An incomplete or corrupted snapshot is refused and changes nothing. Permission: `operator`.
+        Replaces the instances of the whole cluster, at one index, with a snapshot of this or another cluster. Instances with a live lease
+        stay as they are. By default, the cluster keeps its tokens. An incomplete or corrupted snapshot is refused and changes nothing.
+        Permission: `operator`.
       parameters:
         - name: tokens
           in: query

@@ -165,7 +165,8 @@ func snapshotRestore(p *cli.Program) *cobra.Command {
 		Use:   "restore FILE",
 		Short: "Replace the state of the registry with a snapshot",
 		Long: `Replace the state of the registry with a snapshot. The snapshot may come from a different cluster.
-All nodes switch to the new state at the same index, and watches receive the resulting changes.
+All nodes switch to the new state at the same index, and watches receive the resulting changes. Instances with a live
+lease stay as they are.
 
 The command does not ask for confirmation and cannot be undone, so save a snapshot of the current state first.
 
