@@ -749,7 +749,7 @@ paths:
       summary: Set the policy of a service
       description: >-
         Creates or replaces the whole [policy](policy.md). The service need not exist. Sending the same document again changes nothing, not
-        even `modify_index`. Permission: `write` on the service.
+        even `modify_index`. Permission: `write` on the service, and `operator` if `access` differs from the current rules.
       parameters:
         - &policyDrain
           name: drain
@@ -1985,7 +1985,7 @@ components:
         try_timeout: {$ref: '#/components/schemas/Duration', description: 'The timeout for a single try, until the response headers arrive.'}
         retries: {type: integer, minimum: 0, maximum: 10}
         routes: {type: array, maxItems: 32, items: {$ref: '#/components/schemas/Route'}}
-        access: {$ref: '#/components/schemas/Access', description: 'Ignored unless the caller is an operator. If omitted, the current rules are kept. `{}` removes them.'}
+        access: {$ref: '#/components/schemas/Access', description: 'If omitted, the current rules are kept. `{}` removes them. Only an operator may send rules that differ from the current ones.'}
         modify_index: {$ref: '#/components/schemas/Index', description: Ignored in a request.}
         split_since: {$ref: '#/components/schemas/Time', description: When the split was last changed. Ignored in a request.}
         rollouts:

@@ -101,8 +101,9 @@ func (p PolicyChange) next(t *txn, old *registry.Policy, at registry.Revision) *
 	return stored
 }
 
-// checkPrecondition compares p.If with the current policy, which may be nil.
-func (p PolicyChange) checkPrecondition(old *registry.Policy) error {
+// CheckPrecondition compares p.If with the current policy, which may be nil. The error is a
+// [registry.ErrPreconditionFailed].
+func (p PolicyChange) CheckPrecondition(old *registry.Policy) error {
 	service := p.Policy.Service
 	if old == nil {
 		if p.If.Match != 0 {
@@ -121,7 +122,7 @@ func (p PolicyChange) checkPrecondition(old *registry.Policy) error {
 
 // replace stores the next policy if the precondition holds, and records the change in the history.
 func (p PolicyChange) replace(t *txn, old, next *registry.Policy) error {
-	if err := p.checkPrecondition(old); err != nil {
+	if err := p.CheckPrecondition(old); err != nil {
 		return err
 	}
 	if old == nil && next == nil {

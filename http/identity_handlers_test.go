@@ -78,25 +78,32 @@ func TestOnlyAnOperatorChangesAccessRules(t *testing.T) {
 	const rules = `"access":{"allow":["billing*","shop"],"enforce":true}`
 	for _, step := range []struct {
 		by, method, body string
+		status           int
 		hasRules         bool
 	}{
-		{owner, "PUT", "{" + rules + "}", false},
-		{admin, "PUT", `{"access": {"allow": ["Shop", "billing*", "shop"], "enforce": true}}`, true},
-		{owner, "PUT", `{"retries": 1, "access": {"allow": ["*"]}}`, true},
-		{owner, "PUT", `{"access": {}}`, true},
-		{admin, "PUT", `{"retries": 1}`, true}, // A policy without the field keeps the rules.
-		{owner, "DELETE", "", true},
-		{admin, "PUT", `{"access": {}}`, false},
-		{admin, "PUT", "{" + rules + "}", true},
-		{admin, "DELETE", "", true}, // They are enforced.
+		{owner, "PUT", `{"access": {}}`, 200, false},
+		{owner, "PUT", "{" + rules + "}", 403, false},
+		{admin, "PUT", `{"access": {"allow": ["Shop", "billing*", "shop"], "enforce": true}}`, 200, true},
+		{owner, "PUT", `{"retries": 1, "access": {"allow": ["*"]}}`, 403, true},
+		{owner, "PUT", `{"access": {}}`, 403, true},
+		{owner, "PUT", `{"retries": 1, "access": {"allow": ["SHOP", "billing*"], "enforce": true}}`, 200, true},
+		{owner, "PUT", `{}`, 200, true}, // A policy without the field keeps the rules.
+		{admin, "PUT", `{"retries": 1}`, 200, true},
+		{owner, "DELETE", "", 200, true},
+		{admin, "PUT", `{"access": {}}`, 200, false},
+		{admin, "PUT", "{" + rules + "}", 200, true},
+		{admin, "DELETE", "", 200, true}, // They are enforced.
 	} {
-		f.call(step.method, path, step.body, step.by).wantStatus(200)
+		f.call(step.method, path, step.body, step.by).wantStatus(step.status)
 		got := f.get(path, owner).Body.String()
+		hasRetries := step.status == 200 && strings.Contains(step.body, "retries")
 		if strings.Contains(got, rules) != step.hasRules || strings.Contains(got, "access") != step.hasRules ||
-			strings.Contains(got, "retries") != strings.Contains(step.body, "retries") {
+			strings.Contains(got, "retries") != hasRetries {
 			t.Errorf("after %s %s, the policy is %s", step.method, step.body, got)
 		}
 	}
+	// A client that has read older rules must learn that, so that it reads the policy again.
+	f.call("PUT", path, `{"access": {"allow": ["shop"]}}`, owner, `If-Match: "1"`).wantStatus(412)
 	f.call("PUT", path, `{"access": {"allow": ["shop"]}}`, admin).wantStatus(200)
 	f.call("DELETE", path, "", owner).wantStatus(200)
 	f.call("DELETE", path, "", admin).wantStatus(200)

@@ -34,8 +34,9 @@ func (v View) Policies() api.PolicyList {
 }
 
 // ChangePolicy sets or deletes a policy, and returns the index of the change. The key, the drain
-// and the errors work as in [Node.Write]. Unless the caller is an operator, the access rules stay
-// as they are. A deletion never removes rules that are enforced.
+// and the errors work as in [Node.Write]. Only an operator can change the access rules. Other
+// callers may omit or repeat them, and their deletions keep them. A deletion never removes rules
+// that are enforced.
 func (n *Node) ChangePolicy(
 	ctx context.Context, caller Caller, c fsm.PolicyChange, drain time.Duration,
 ) (api.PolicyResponse, uint64, error) {
@@ -45,12 +46,20 @@ func (n *Node) ChangePolicy(
 	c.By = caller.client()
 	isOperator := n.allows(caller, auth.Operator, "")
 	c.DeleteAccess = c.Delete && isOperator
+	sentRules := c.Policy.Access
 	if !isOperator {
+		// The command keeps whichever rules it finds, so it can't undo a concurrent change by an
+		// operator.
 		c.Policy.Access = nil
 	}
 
 	if err := n.admitCommand(ctx, caller, c.Policy.Service, request, c); err != nil {
 		return api.PolicyResponse{}, 0, err
+	}
+	if !isOperator && sentRules != nil {
+		if err := n.requireSameRules(ctx, caller, c, sentRules); err != nil {
+			return api.PolicyResponse{}, 0, err
+		}
 	}
 
 	setsAccess := c.DeleteAccess || c.Policy.Access != nil
@@ -81,6 +90,34 @@ func (n *Node) ChangePolicy(
 	}
 	return response, result.Index, nil
 }
+
+// requireSameRules returns an error if a caller who is not an operator has sent other access rules
+// than the stored ones.
+func (n *Node) requireSameRules(ctx context.Context, caller Caller, c fsm.PolicyChange, sent *registry.Access) error {
+	// A node that is behind would refuse the current rules and accept outdated ones.
+	if err := n.waitForReadIndex(ctx); err != nil {
+		return err
+	}
+	stored := n.state().Policy(c.Policy.Service)
+	if sent.String() == stored.AccessRules().String() || n.hasVersion1Members() {
+		return nil
+	}
+	// The caller may have repeated rules that have changed since it read them. A failed
+	// precondition tells it to read the policy again.
+	if err := c.CheckPrecondition(stored); err != nil {
+		return err
+	}
+	refusal := api.NewProblem(api.CodeForbidden, fmt.Sprintf(
+		"only an operator can change the access rules of %s; omit the field access, or use an operator's credentials",
+		c.Policy.Service))
+	refusal.MissingPermission = &api.MissingPermission{Permission: auth.Operator}
+	return n.refuse(caller, refusal)
+}
+
+// hasVersion1Members reports whether the log still has command version 1, because an upgrade from
+// Muster 0.1 is not complete. Until it is, a node refuses no request that 0.1 accepts, so that the
+// result does not depend on which node a client reaches.
+func (n *Node) hasVersion1Members() bool { return n.machine.State().Commands == 1 }
 
 // admitCommand returns an error if a command about one service must not be proposed.
 func (n *Node) admitCommand(

@@ -35,12 +35,15 @@ type Log struct {
 	mu      sync.Mutex // also protects the members
 	entries []*raft.Log
 	term    uint64
+	version int     // of the commands in new entries
 	leader  *Member // nil if there is none
 	members []*Member
 }
 
 // New returns an empty log without members. The caller must close it.
-func New(clusterID string) *Log { return &Log{clusterID: clusterID, term: 1} }
+func New(clusterID string) *Log {
+	return &Log{clusterID: clusterID, term: 1, version: fsm.CommandVersion}
+}
 
 // Join starts a node that has applied the whole log. The first node is the leader. The URL is where
 // the caller serves the API of the node. Options can change the configuration, for example to wrap
@@ -86,6 +89,13 @@ func (l *Log) SetLeader(m *Member) {
 	}
 }
 
+// SetCommandVersion gives new entries a version, as if a member supported no higher one.
+func (l *Log) SetCommandVersion(version int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.version = version
+}
+
 // Close stops all nodes.
 func (l *Log) Close() {
 	for _, m := range l.all() {
@@ -113,7 +123,7 @@ func (l *Log) commit(command fsm.Command) (fsm.Result, error) {
 	if l.leader == nil {
 		return fsm.Result{}, errNoLeader
 	}
-	data := l.leader.Machine.EncodeEntry(fsm.CommandVersion, l.leader.name, [][]byte{command.Encode()})
+	data := l.leader.Machine.EncodeEntry(l.version, l.leader.name, [][]byte{command.Encode()})
 	l.entries = append(l.entries, &raft.Log{
 		Index: uint64(len(l.entries)) + 1,
 		Term:  l.term,
