@@ -63,6 +63,23 @@ payments  5s       -            -        0       -             2.9=0%
 		"the traffic share for version 3 was set to 2.5%", "the policy was deleted")
 }
 
+func TestPolicyFileKeepsAnOmittedSplit(t *testing.T) {
+	addr, file := serveCluster(t), filepath.Join(t.TempDir(), "policy.yaml")
+	run(t, addr, "split payments 2=0").wantSuccess()
+	for _, step := range []struct{ file, want string }{
+		{"retries: 1", "split:\n  \"2\": 0\nretries: 1\n"},
+		{"service: Payments\nsplit: {3: 5}", "split:\n  \"3\": 5\n"},
+		{"split: {}\nretries: 2", "retries: 2\n"},
+	} {
+		testutil.WriteFile(t, file, step.file)
+		run(t, addr, "policy payments -f", file).wantSuccess()
+		run(t, addr, "policy payments").want(exitOK, step.want)
+	}
+
+	testutil.WriteFile(t, file, "service: shop")
+	run(t, addr, "policy payments -f", file).wantError(exitUsage, "shop")
+}
+
 func TestSplitSuggestsClearOnlyIfAnotherVersionCanTakeOver(t *testing.T) {
 	addr := serveCluster(t)
 	startVersion(t, addr, "1")

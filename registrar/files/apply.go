@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registrar"
@@ -110,31 +111,45 @@ func (s *Set) comparePolicies(ctx context.Context, client *apiclient.Client, o O
 		}
 
 		old := response.Body
-		next := p.Policy
-		// A file without a split keeps the current one, so that a run from Git does not undo
-		// 'muster split'. The nodes keep the access rules and auto_rollout in the same way.
-		if next.Split == nil {
-			next.Split = old.Split
+		next, err := CompletePolicy(p.Policy, old, me)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", p.origin, err)
 		}
 		stored := registry.Revision{}.SetPolicy(&old, next)
 		if stored == &old {
 			continue // The policy is unchanged.
 		}
-
-		err = next.Validate()
-		if err == nil && stored.Access.String() != old.Access.String() {
-			// Without this permission, a node would ignore the change of the access rules.
-			err = me.Require(auth.Operator, "")
+		if o.CheckAccess != nil {
+			if err := o.CheckAccess(p.Service, old.Access, stored.Access); err != nil {
+				return nil, fmt.Errorf("%s: %w", p.origin, err)
+			}
 		}
-		if err == nil && o.CheckAccess != nil {
-			err = o.CheckAccess(p.Service, old.Access, stored.Access)
-		}
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", p.origin, err)
-		}
-		next.ModifyIndex = old.ModifyIndex
 		detail := registrar.Difference(old.Normalize(), stored.Normalize())
 		changes = append(changes, PolicyChange{New: next, Detail: detail})
 	}
 	return changes, nil
+}
+
+// CompletePolicy returns the policy to send for a normalized one from a file. The old policy is
+// the one in the registry, or empty. The result has its ModifyIndex, so [apiclient.SetPolicy] fails
+// if the policy changes in between. CompletePolicy returns an error if the result is invalid, or if
+// it changes the access rules and the caller is not an operator.
+func CompletePolicy(fromFile, old registry.Policy, me api.Me) (registry.Policy, error) {
+	next := fromFile
+	// A file without a split keeps the current one, so that it does not undo 'muster split'. The
+	// nodes keep the access rules and auto_rollout in the same way.
+	if next.Split == nil {
+		next.Split = old.Split
+	}
+	if err := next.Validate(); err != nil {
+		return next, err
+	}
+	// The nodes check this too, but not in a dry run, and not before all are newer than 0.1.
+	if next.Access != nil && next.Access.String() != old.Access.String() {
+		if err := me.Require(auth.Operator, ""); err != nil {
+			return next, fmt.Errorf("cannot change the access rules of %s: %w", next.Service, err)
+		}
+	}
+	next.ModifyIndex = old.ModifyIndex
+	return next, nil
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/musterhq/muster/api/strictjson"
 	"github.com/musterhq/muster/cmd/muster/internal/access"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/registrar/files"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -45,10 +46,11 @@ All fields are optional:
   routes: [{prefix: /prices/, idempotent: true, timeout: 1s}]   # 0 disables a timeout
   access: {allow: [shop], enforce: true}   # see 'muster allow'
 
-Only an operator can change or delete the access rules. If the file omits the access field, the existing rules are
-kept. --delete does not remove rules that are being enforced; run 'muster enforce SERVICE off' first.
+The file replaces the policy, except that split, auto_rollout and access keep their values if the file omits them. To
+remove the split, set it to {}. To disable automatic rollouts, set auto_rollout to 0; --delete does not disable them.
 
-To disable automatic rollouts, set auto_rollout to 0. Omitting the field or using --delete does not disable them.`,
+Only an operator can change or delete the access rules. For other users, the command fails if the file has different
+rules. --delete does not remove rules that are being enforced; run 'muster enforce SERVICE off' first.`,
 		Example: `  muster policy payments > policy.yaml
   muster policy payments -f policy.yaml`,
 		Args:              cli.OptionalArgs("SERVICE"),
@@ -73,7 +75,7 @@ To disable automatic rollouts, set auto_rollout to 0. Omitting the field or usin
 		},
 	}
 	cmd.Flags().StringVarP(&file, "file", "f", "",
-		"path to a YAML or JSON file that replaces the entire policy (- for standard input)")
+		"path to a YAML or JSON file that replaces the policy (- for standard input)")
 	cmd.Flags().BoolVar(&remove, "delete", false, "delete the policy")
 	return cmd
 }
@@ -111,41 +113,41 @@ func showPolicies(r apiclient.Response[api.PolicyList]) string {
 }
 
 func replacePolicy(ctx context.Context, p *cli.Program, service, file string) error {
-	body, err := cli.Interruptible(ctx, func() (json.RawMessage, error) { return readPolicyFile(file) })
+	fromFile, err := cli.Interruptible(ctx, func() (registry.Policy, error) { return readPolicyFile(file, service) })
 	if err != nil {
 		return cli.Usagef("--file %s: %w", file, err)
 	}
+	me, err := cli.Fetch(ctx, &p.Connection, apiclient.GetMe())
+	if err != nil {
+		return err
+	}
 	return p.WithService(ctx, service, func(s cli.Service) error {
-		if err := checkEnforcement(ctx, p, service, s.Policy.Access, body); err != nil {
+		next, err := files.CompletePolicy(fromFile, s.Policy, me)
+		if err != nil {
 			return err
 		}
-		call := apiclient.ReplacePolicy(s.Policy, body, cli.PolicyAckTimeout)
+		if next.Access != nil {
+			if err := access.CheckRulesOfFile(ctx, p, service, s.Policy.Access, next.Access); err != nil {
+				return err
+			}
+		}
+		call := apiclient.SetPolicy(next, cli.PolicyAckTimeout)
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 			hintReplacedSplit(p, s, r.Body.Split)
+			if fromFile.Split == nil && len(next.Split) > 0 {
+				p.Hintf("the split %s was kept; to remove it, run 'muster split %s --clear'", next.Split, service)
+			}
 			p.HintIneffectiveShares(s, r.Body.Split)
-			hintAccess(p, s.Policy.Access, body, r.Body.Access)
+			if old, now := s.Policy.Access, r.Body.Access; old.String() != now.String() {
+				p.Hintf("warning: the access rules changed from %q to %q", old, now)
+			}
 			return fmt.Sprintf("updated the policy of %s (index %d)\n%s",
 				service, r.Index, cli.ShowDrain(r.Body.DrainResult))
 		})
 	})
 }
 
-// checkEnforcement is [access.CheckRulesOfFile] for a file that the node has yet to validate.
-func checkEnforcement(
-	ctx context.Context, p *cli.Program, service string, old *registry.Access, file json.RawMessage,
-) error {
-	var sent registry.Policy
-	isValid := json.Unmarshal(file, &sent) == nil // The node refuses an invalid file.
-	if !isValid || sent.Access == nil {
-		return nil
-	}
-	if !mayBeOperator(ctx, p) {
-		return nil
-	}
-	return access.CheckRulesOfFile(ctx, p, service, old, sent.Normalize().Access)
-}
-
-// mayBeOperator returns false if the node will ignore this user's changes of access rules.
+// mayBeOperator returns false if this user's deletion of a policy keeps its access rules.
 func mayBeOperator(ctx context.Context, p *cli.Program) bool {
 	me, err := cli.Fetch(ctx, &p.Connection, apiclient.GetMe())
 	return err != nil || me.Permissions.Operator
@@ -178,19 +180,6 @@ func hintReplacedSplit(p *cli.Program, before cli.Service, now registry.Split) {
 	}
 }
 
-// hintAccess warns if a file has changed the access rules, or if the node has ignored the rules in
-// the file.
-func hintAccess(p *cli.Program, old *registry.Access, file json.RawMessage, now *registry.Access) {
-	var sent registry.Policy
-	_ = json.Unmarshal(file, &sent) // The file is valid, because the node has accepted it.
-	switch {
-	case old.String() != now.String():
-		p.Hintf("warning: the access rules changed from %q to %q", old, now)
-	case sent.Access != nil && sent.Normalize().Access.String() != now.String():
-		p.Hintf("warning: the access rules were left unchanged because only an operator can change them")
-	}
-}
-
 func hintDeletedAccess(ctx context.Context, p *cli.Program, service string, old *registry.Access) {
 	switch {
 	case old.Enforced():
@@ -204,12 +193,30 @@ func hintDeletedAccess(ctx context.Context, p *cli.Program, service string, old 
 	}
 }
 
-// readPolicyFile converts a file to JSON. The node checks the fields.
-func readPolicyFile(file string) (json.RawMessage, error) {
+// readPolicyFile returns the normalized policy for a service from a file.
+func readPolicyFile(file, service string) (registry.Policy, error) {
 	text, err := cli.ReadInput(file)
 	if err != nil {
-		return nil, err
+		return registry.Policy{}, err
 	}
+	body, err := documentAsJSON(text)
+	if err != nil {
+		return registry.Policy{}, err
+	}
+	var policy registry.Policy
+	if err := strictjson.Decode(body, &policy); err != nil {
+		return registry.Policy{}, err
+	}
+	if policy.Service != "" && registry.FoldName(policy.Service) != registry.FoldName(service) {
+		return registry.Policy{}, fmt.Errorf("the policy is for service %q, not %q; remove its service field",
+			policy.Service, service)
+	}
+	policy.Service = service
+	return policy.Normalize(), nil
+}
+
+// documentAsJSON converts the only document of a YAML or JSON file.
+func documentAsJSON(text []byte) (json.RawMessage, error) {
 	var document yaml.Node
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
