@@ -1680,7 +1680,7 @@ components:
           maxLength: 1024
           description: >-
             For `http`. A substring that the response body must contain. Supported only in [the networks listed in
-            `--check-allow`](health-checks.md#checking-the-body); elsewhere the check stays `unknown`.
+            `--check-allow`](health-checks.md#checking-the-body); elsewhere the check is refused.
         grpc_service: {type: string, maxLength: 256, description: For `grpc`.}
         tls: {type: boolean, description: For `http` and `grpc`.}
         tls_skip_verify: {type: boolean, description: Requires `tls`.}

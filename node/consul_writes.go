@@ -104,6 +104,9 @@ func (n *Node) commitEdit(ctx context.Context, caller Caller, e *Edit) error {
 		if err := op.Validate(); err != nil {
 			return err
 		}
+		if err := n.admitChecks(ctx, op); err != nil {
+			return err
+		}
 		if changes {
 			ops = append(ops, op)
 		}

@@ -44,6 +44,10 @@ type Config struct {
 	// Observer is notified of all changes of the state. It may be nil.
 	Observer fsm.Observer
 
+	// CheckRefusal returns why this node will never run a health check of an instance, or nil. It
+	// may be nil.
+	CheckRefusal func(context.Context, *registry.Instance, registry.Check) error
+
 	// SaveUpload keeps a copy of an uploaded snapshot until the copy is closed; see [Node.Restore].
 	SaveUpload func(upload io.Reader) (io.ReadSeekCloser, error)
 

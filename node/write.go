@@ -76,6 +76,9 @@ func (n *Node) Write(ctx context.Context, caller Caller, r WriteRequest) (WriteR
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return WriteResult{}, err
 	}
+	if err := n.admitChecks(ctx, r.Operations...); err != nil {
+		return WriteResult{}, err
+	}
 
 	if result, renewed, err := n.renewCheck(ctx, caller, write); renewed || err != nil {
 		return result, err

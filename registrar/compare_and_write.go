@@ -125,19 +125,29 @@ func (o *Owner) read(ctx context.Context, services []string) (map[string][]*regi
 
 // Write applies changes in their order. Each change must be for a different instance, and have an
 // action that writes. A batch of up to 512 changes is applied as a whole or not at all. After an
-// error, earlier batches stay applied.
+// error, earlier batches stay applied. If the nodes find a change invalid, the error names its
+// origin.
 func Write(ctx context.Context, client *apiclient.Client, changes Plan) error {
 	for len(changes) > 0 {
-		batch, err := firstBatch(changes)
+		size, err := writeFirstBatch(ctx, client, changes)
 		if err != nil {
 			return err
 		}
-		if _, err := apiclient.Do(ctx, client, apiclient.BatchOwn(batch)); err != nil {
-			return err
-		}
-		changes = changes[len(batch):]
+		changes = changes[size:]
 	}
 	return nil
+}
+
+// writeFirstBatch applies as many changes as fit into a request, and returns their number.
+func writeFirstBatch(ctx context.Context, client *apiclient.Client, changes Plan) (int, error) {
+	batch, err := firstBatch(changes)
+	if err != nil {
+		return 0, err
+	}
+	if _, err := apiclient.Do(ctx, client, apiclient.BatchOwn(batch)); err != nil {
+		return 0, withInvalidChange(err, changes[:len(batch)])
+	}
+	return len(batch), nil
 }
 
 // firstBatch returns the operations for as many changes as fit into a request, and at least one.

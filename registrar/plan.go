@@ -77,6 +77,8 @@ type Change struct {
 
 	// keptBy is the refused entry of the list that keeps this instance, or nil.
 	keptBy *Entry
+
+	old *registry.Instance // the instance that an [Update] replaces
 }
 
 // listed returns the entry of the list that has caused the change.
@@ -179,7 +181,7 @@ func (c comparison) changesFor(e Entry) (changes Plan, keep bool) {
 		return Plan{{Action: Register, Entry: e, Detail: c.describeReplacedCopy(&e.Instance)}}, true
 	case healthy && !old.SameRegistration(&e.Instance):
 		detail := Difference(old.Normalize(), e.Instance)
-		changes = append(changes, Change{Action: Update, Entry: e, Detail: detail})
+		changes = append(changes, Change{Action: Update, Entry: e, Detail: detail, old: old})
 	}
 
 	// The output is not compared, because it may differ with each run of a check.

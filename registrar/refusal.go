@@ -1,12 +1,17 @@
 package registrar
 
 import (
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registry"
 )
+
+const keptHint = "; existing instances stay registered, but none are added or updated"
 
 // refusalOf returns why an entry can't be registered, or nil.
 func (c comparison) refusalOf(e Entry) error {
@@ -49,7 +54,7 @@ func (c comparison) refuse(entries []Entry, kept map[api.InstanceName]bool) Plan
 
 	for n, refusal := range refusals {
 		if keepsInstances[refusal.Origin] {
-			refusals[n].Detail += "; existing instances stay registered, but none are added or updated"
+			refusals[n].Detail += keptHint
 		}
 	}
 	return slices.Concat(refusals, ofInstances)
@@ -68,4 +73,60 @@ func (c comparison) mayKeep(e *Entry, old *registry.Instance) bool {
 	}
 	// Without this permission, the loop could not report that the instance has failed.
 	return c.me.Require(auth.Write, old.Service) == nil
+}
+
+// invalidChangeError means that a node has refused a batch because of one registration. A
+// comparison can't foresee that, because the reason lies in the node's settings, such as the
+// networks that health checks may reach.
+type invalidChangeError struct {
+	position int // in the batch
+	origin   string
+	problem  *api.Problem
+}
+
+func (e *invalidChangeError) Error() string { return e.origin + ": " + e.problem.Error() }
+
+func (e *invalidChangeError) Unwrap() error { return e.problem }
+
+// withInvalidChange converts the error of a batch to an [invalidChangeError] if it is one.
+func withInvalidChange(err error, batch Plan) error {
+	problem, ok := errors.AsType[*api.Problem](err)
+	if !ok || problem.Code != api.CodeInvalidRequest {
+		return err
+	}
+	position := 0
+	if problem.Position != nil {
+		position = *problem.Position
+	} else if len(batch) > 1 { // Only a batch with a single operation needs no position.
+		return err
+	}
+	if position < 0 || position >= len(batch) {
+		return err
+	}
+	if action := batch[position].Action; action != Register && action != Update {
+		return err
+	}
+
+	// The position means nothing to the user, and differs from one batch to the next.
+	problem = new(*problem)
+	problem.Detail = strings.TrimPrefix(problem.Detail, fmt.Sprintf("operation %d: ", position))
+	return &invalidChangeError{position: position, origin: batch[position].Origin, problem: problem}
+}
+
+// refusedByNode returns the changes that replace a [Register] or an [Update] that a node has found
+// invalid. As in [comparison.refuse], the registered instance stays unless its endpoint has
+// changed.
+func (c Change) refusedByNode(reason error) Plan {
+	refusal := Change{Action: Refuse, Entry: c.Entry, Detail: reason.Error()}
+	refusal.Err = reason
+	if c.old == nil {
+		return Plan{refusal}
+	}
+	registered := Change{Action: Deregister, Origin: c.Origin, Instance: *c.old}
+	if sameEndpoint(c.old, &c.Instance) {
+		registered.Action = Unchanged
+		registered.keptBy = &c.Entry
+		refusal.Detail += keptHint
+	}
+	return Plan{refusal, registered}
 }

@@ -264,17 +264,18 @@ func (l *Loop) reconcile(ctx context.Context, owner *Owner) error {
 	if err != nil {
 		return err
 	}
-	l.logProblems(plan)
 	l.confirmed = map[api.InstanceName]confirmation{}
 	l.confirm(plan.Only(Unchanged))
 
 	// The list may have changed during the comparison, which can wait for the election of a leader.
-	plan = l.newest().writable(plan, compared)
+	writable := l.newest().writable(slices.Clone(plan), compared)
 
 	// The second write runs even if the first fails: a registry that is full must still learn of
 	// instances that have stopped.
-	registerErr := l.write(ctx, owner, plan.Only(Register, Update))
-	reportOrDeregisterErr := l.write(ctx, owner, plan.Only(Report, Deregister))
+	instead, registerErr := l.write(ctx, owner, writable.Only(Register, Update))
+	l.logProblems(slices.Concat(plan, instead))
+	l.confirm(instead.Only(Unchanged))
+	_, reportOrDeregisterErr := l.write(ctx, owner, slices.Concat(writable, instead).Only(Report, Deregister))
 	l.instances.Store(int64(len(l.confirmed)))
 	if registerErr != nil {
 		return registerErr
@@ -296,12 +297,28 @@ func timeoutFor(instances int) time.Duration {
 	return stepTimeout * time.Duration(1+instances/instancesPerStep)
 }
 
-func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) error {
+// write applies changes. It leaves out the registrations that the nodes find invalid, so that they
+// do not block the others, and returns the changes that replace them.
+func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) (instead Plan, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, timeoutFor(len(changes)))
 	defer cancel()
-	if err := Write(ctx, owner.Client, changes); err != nil {
-		return err
+	for len(changes) > 0 {
+		size, err := writeFirstBatch(ctx, owner.Client, changes)
+		if invalid, ok := errors.AsType[*invalidChangeError](err); ok {
+			instead = append(instead, changes[invalid.position].refusedByNode(invalid.problem)...)
+			changes = slices.Delete(changes, invalid.position, invalid.position+1)
+			continue
+		}
+		if err != nil {
+			return instead, err
+		}
+		l.recordWritten(changes[:size])
+		changes = changes[size:]
 	}
+	return instead, nil
+}
+
+func (l *Loop) recordWritten(changes Plan) {
 	l.confirm(changes.Only(Register, Update, Report))
 	for _, c := range changes {
 		i := c.Instance
@@ -311,7 +328,6 @@ func (l *Loop) write(ctx context.Context, owner *Owner, changes Plan) error {
 		}
 		l.log.Info("instance changed", attributes...)
 	}
-	return nil
 }
 
 func (l *Loop) confirm(changes Plan) {

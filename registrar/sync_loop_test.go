@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/memnet"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/memlog"
 	"github.com/musterhq/muster/registry"
 )
@@ -40,11 +41,18 @@ type fixture struct {
 	beforeRead       atomic.Pointer[func()]
 }
 
+// refuseProbes makes a node refuse all health checks that it would have to run.
+func refuseProbes(c *node.Config) {
+	c.CheckRefusal = func(context.Context, *registry.Instance, registry.Check) error {
+		return errors.New("the address is forbidden")
+	}
+}
+
 func withFixture(t *testing.T, test func(f *fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f, log, network := &fixture{T: t}, memlog.New("C1"), new(memnet.Network)
 		t.Cleanup(log.Close)
-		node, err := musterhttp.New(musterhttp.Config{Node: log.Join("n1", "").Node})
+		front, err := musterhttp.New(musterhttp.Config{Node: log.Join("n1", "", refuseProbes).Node})
 		f.must(nil, err)
 		clientOf := func(handler http.HandlerFunc) *apiclient.Client {
 			server := network.NewServer(handler)
@@ -56,7 +64,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 			t.Cleanup(c.Close)
 			return c
 		}
-		f.client = clientOf(node.Handler().ServeHTTP)
+		f.client = clientOf(front.Handler().ServeHTTP)
 		f.syncs = clientOf(func(w http.ResponseWriter, r *http.Request) {
 			f.requests.Add(1)
 			time.Sleep(f.latency)
@@ -68,7 +76,7 @@ func withFixture(t *testing.T, test func(f *fixture)) {
 			} else if hook := f.beforeRead.Swap(nil); hook != nil {
 				(*hook)()
 			}
-			node.Handler().ServeHTTP(w, r)
+			front.Handler().ServeHTTP(w, r)
 		})
 		test(f)
 	})
@@ -169,6 +177,36 @@ func TestFollowsTheList(t *testing.T) {
 			h.set(step[0])
 			f.want(moment, step[1])
 		}
+	})
+}
+
+func TestCheckThatTheNodesRefuseAffectsOnlyItsEntry(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		h := f.start("h")
+		setWithChecks := func(checked, others string) {
+			entries := entriesOf("h", checked)
+			for n := range entries {
+				entries[n].Instance.Checks = []registry.Check{{Type: registry.CheckTCP}}
+				entries[n].Instance = entries[n].Instance.Normalize()
+			}
+			h.update(append(entriesOf("h", others), entries...), nil)
+		}
+		h.set("a:1 b:2")
+		f.want(moment, "a:1 b:2")
+		setWithChecks("a:1 b:3 c:4", "d:5")
+		f.want(moment, "a:1 d:5")
+		if got := h.refused.Load(); got != 3 {
+			t.Errorf("got %d refused entries, want 3", got)
+		}
+		f.want(2*leaseTTL, "a:1 d:5")
+		if got := strings.Count(f.log.String(), "entry not synced"); got != 3 {
+			t.Errorf("got %d warnings, want 3:\n%s", got, &f.log)
+		}
+
+		setWithChecks("a:1!", "d:5")
+		f.want(moment, "a:1! d:5")
+		setWithChecks("a:1", "d:5")
+		f.want(2*leaseTTL, "a:1 d:5")
 	})
 }
 

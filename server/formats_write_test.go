@@ -315,13 +315,18 @@ func (n *testNode) changeLeases(service string) {
 // registerChecks must come before the Raft snapshot.
 // A node that replayed the registration would run the checks immediately.
 func (n *testNode) registerChecks() {
-	n.request(201, "PUT /v1/services/old/instances/checked", `{"address": "127.0.0.10", "port": 10, "checks": [
+	const checked = `{"service": "old", "id": "checked", "address": "127.0.0.10", "port": 10, "checks": [
 		{"name": "web", "type": "http", "port": 11, "interval": "24h", "timeout": "3s", "rise": 2, "fall": 4,
 			"path": "/p", "method": "POST",
 			"headers": {"X-A": "b"}, "expect_status": 202, "expect_body": "fine", "tls": true, "tls_skip_verify": true},
 		{"type": "grpc", "interval": "23h", "grpc_service": "g", "tls": true, "deregister_after": "21h"},
 		{"type": "tcp", "interval": "22h"},
-		{"type": "ttl", "ttl": "20h"}]}`)
+		{"type": "ttl", "ttl": "20h"}]}`
+	var i registry.Instance
+	if err := json.Unmarshal([]byte(checked), &i); err != nil {
+		n.t.Fatal(err)
+	}
+	n.registerForbiddenChecks(i)
 	time.Sleep(10 * time.Second) // The first runs find that the address is forbidden. The next ones are hours away.
 }
 

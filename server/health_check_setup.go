@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/cluster/gossip"
 	"github.com/musterhq/muster/health/check"
 	"github.com/musterhq/muster/health/probe"
+	"github.com/musterhq/muster/registry"
 )
 
 // createChecker creates the part that runs health checks.
@@ -50,6 +51,13 @@ func (p memberProber) Probe(ctx context.Context, t probe.Target) probe.Result {
 	}
 	s.endpoints.update(ctx)
 	return s.prober.Probe(ctx, t)
+}
+
+// checkRefusal implements [node.Config.CheckRefusal]. It does not wait for the addresses of all
+// members as a probe does, because a probe still refuses those that are unknown here.
+func (s *Server) checkRefusal(ctx context.Context, i *registry.Instance, c registry.Check) error {
+	s.endpoints.update(ctx)
+	return s.prober.Refusal(check.TargetOf(i, c))
 }
 
 // createEvaluator creates the part that evaluates the results of health checks on the leader.

@@ -2,13 +2,17 @@ package server
 
 import (
 	"context"
+	"errors"
 	"net/netip"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/health/probe"
 	"github.com/musterhq/muster/internal/registry/operation"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -25,7 +29,7 @@ func TestChecksAreSharedWithoutGossip(t *testing.T) {
 		i := registry.Instance{
 			Service: "web", ID: "w1", Address: "127.0.0.1", Port: 1, Checks: []registry.Check{{Type: "tcp"}},
 		}
-		nodes[0].submit(operation.Register{Instance: i.Normalize()})
+		nodes[0].registerForbiddenChecks(i)
 		time.Sleep(5 * time.Second)
 		assigned := 0
 		for _, n := range nodes {
@@ -34,6 +38,31 @@ func TestChecksAreSharedWithoutGossip(t *testing.T) {
 		if assigned != 1 {
 			t.Errorf("%d nodes run the check, want 1: a node that takes itself for the only one can't get a "+
 				"failure confirmed", assigned)
+		}
+	})
+}
+
+// registerForbiddenChecks registers an instance as if the nodes had allowed its checks at the time.
+func (n *testNode) registerForbiddenChecks(i registry.Instance) {
+	n.t.Helper()
+	write := fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}}}
+	testutil.Eventually(n.t, testTimeout, func() error {
+		_, err := (RaftLog{n.member}).Propose(n.t.Context(), write)
+		return err
+	})
+}
+
+func TestRegistrationThatChecksAMemberIsRefused(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		nodes := network.startCluster()
+		nodes[0].register("a")
+		own := netip.MustParseAddrPort(nodes[0].conf.HTTPAddr)
+		checks := []registry.Check{{Type: registry.CheckTCP, Port: int(own.Port())}}
+		i := registry.Instance{Service: "web", Address: own.Addr().String(), Port: 1, Checks: checks}
+		request := node.WriteRequest{Operations: []operation.Operation{operation.Register{Instance: i}}}
+		if _, err := nodes[0].node.Write(t.Context(), node.Caller{}, request); !errors.Is(err, registry.ErrInvalid) {
+			t.Errorf("got %v, want %v", err, registry.ErrInvalid)
 		}
 	})
 }

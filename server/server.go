@@ -249,6 +249,7 @@ func (s *Server) nodeConfig() node.Config {
 		Admin:           admin{Member: s.member, server: s},
 		Access:          s.access(),
 		Observer:        s.checker,
+		CheckRefusal:    s.checkRefusal,
 		SaveUpload:      s.saveUpload,
 		AllowStaleStart: c.AllowStaleStart,
 		Memory:          c.MemoryLimit,

@@ -97,6 +97,12 @@ func (i *Instance) target(c *registry.Check) probe.Target {
 	return t
 }
 
+// TargetOf returns what a prober would get for a check of an instance.
+func TargetOf(i *registry.Instance, c registry.Check) probe.Target {
+	instance := Instance{Service: i.Service, Address: i.Address, Port: i.Port, Identity: i.Identity}
+	return instance.target(&c)
+}
+
 // Run is the result of one run of a check.
 type Run struct {
 	Instance Instance

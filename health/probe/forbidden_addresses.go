@@ -51,6 +51,8 @@ func (e *ForbiddenError) Error() string {
 	return fmt.Sprintf("health checks to %s are forbidden: %s", e.Address, e.Reason)
 }
 
+const ownEndpoint = "the address is one of the registry's own endpoints; check the instance's own port instead"
+
 // Check returns a [ForbiddenError] if the address must not be probed. Any other error means that
 // this node can't tell at the moment.
 func (g *Guard) Check(to netip.AddrPort) error {
@@ -60,7 +62,7 @@ func (g *Guard) Check(to netip.AddrPort) error {
 			return err
 		}
 		if own {
-			return &ForbiddenError{Address: to, Reason: "the address is one of the registry's own endpoints"}
+			return &ForbiddenError{Address: to, Reason: ownEndpoint}
 		}
 		if reason := g.forbids(a); reason != "" {
 			return &ForbiddenError{Address: to, Reason: reason}
@@ -75,11 +77,11 @@ func (g *Guard) allowsBody(a netip.Addr) bool { return g.AnyBody || contains(g.A
 func (g *Guard) forbids(a netip.Addr) string {
 	switch {
 	case a.IsUnspecified() || thisNetwork.Contains(a):
-		return "wildcard addresses (0.0.0.0/8 and ::) cannot be checked"
+		return "wildcard addresses (0.0.0.0/8 and ::) cannot be checked; use the instance's own address"
 	case a.IsMulticast() || a == broadcast:
-		return "multicast and broadcast addresses cannot be checked"
+		return "multicast and broadcast addresses cannot be checked; use the instance's own address"
 	case contains(g.Deny, a):
-		return "the address is blocked by the check-deny setting"
+		return "the address is blocked by the check-deny setting; remove the check or ask the operator to allow it"
 	case contains(g.Allow, a):
 		return ""
 	case a.IsLinkLocalUnicast():

@@ -163,17 +163,10 @@ var errNotAdmitted = &net.OpError{Op: "dial", Err: errors.New("check postponed b
 
 // admit returns an error unless both the guard and [Target.Admit] let a check use an address.
 func (p *Prober) admit(t *Target, to netip.AddrPort) error {
-	if err := p.config.Guard.Check(to); err != nil {
+	if err := p.checkTarget(t, to); err != nil {
 		return err
 	}
 	for _, a := range ipaddr.Destinations(to.Addr()) {
-		if t.Check.ExpectBody != "" && !p.config.Guard.allowsBody(a) {
-			return &ForbiddenError{
-				Address: to,
-				Reason: "expect_body requires the target address to be in a check-allow network; " +
-					"remove expect_body or ask the operator to add the address to the check-allow setting",
-			}
-		}
 		if t.Admit != nil && !t.Admit(netip.AddrPortFrom(a, to.Port())) {
 			return errNotAdmitted
 		}
