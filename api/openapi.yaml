@@ -1618,6 +1618,7 @@ components:
         maintenance: {$ref: '#/components/schemas/Maintenance'}
         display_name: {type: string, description: 'The service name as it was registered, if it contained capital letters.'}
         failing_host_check: {type: string, description: 'The name of the failing host check, for an instance registered through the Consul API.'}
+        consul_api: {type: boolean, description: 'The instance was registered through the Consul API, which affects [how its weight counts](balancing.md#weights).'}
         create_index: {$ref: '#/components/schemas/Index', description: The index of the first registration.}
         modify_index: {$ref: '#/components/schemas/Index', description: The index of the last change visible to watches.}
         incarnation: {$ref: '#/components/schemas/Index', description: The index of the last registration that changed the instance.}
@@ -2171,7 +2172,7 @@ components:
         preserved: {type: integer, description: Healthy instances whose checks time out.}
         mixed_weights:
           type: boolean
-          description: Some instances have Consul's default weight 1, and others have the default 100 of this API.
+          description: Some instances [count with](balancing.md#weights) Consul's default weight 1, and others with the default 100 of this API.
         tags: {type: array, items: {type: string}}
         zones:
           type: object

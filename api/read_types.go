@@ -27,8 +27,8 @@ type ServiceSummary struct {
 	Warning   int `json:"warning"` // a check warns, and the instance is not preserved
 	Preserved int `json:"preserved"`
 
-	// MixedWeights means that some instances have Consul's default weight 1, and others have our
-	// default 100.
+	// MixedWeights means that some instances count with Consul's default weight 1, and others with
+	// our default 100.
 	MixedWeights bool `json:"mixed_weights,omitempty"`
 
 	Zones     map[string]ZoneSummary `json:"zones"`                // instances without a zone are under ""

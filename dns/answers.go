@@ -231,6 +231,7 @@ func (l *lookup) addAddresses(addresses ...string) {
 
 // addSRV adds a record for each address and port, and the addresses of their targets.
 func (l *lookup) addSRV(hosts node.Hosts, instances []*registry.Instance) {
+	scale := hosts.ScaleOf(l.name.subject)
 	ports := map[string][]int{} // by address
 	for _, i := range instances {
 		if slices.Contains(ports[i.Address], i.Port) {
@@ -252,7 +253,7 @@ func (l *lookup) addSRV(hosts node.Hosts, instances []*registry.Instance) {
 		l.reply.Answer = append(l.reply.Answer, &dns.SRV{
 			Hdr:      l.header(l.Name, dns.TypeSRV),
 			Priority: 1,
-			Weight:   uint16(hosts.WeightOf(i)),
+			Weight:   uint16(hosts.WeightOf(scale.Apply(i))),
 			Port:     uint16(i.Port),
 			Target:   target,
 		})

@@ -163,6 +163,14 @@ func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
 	f.want(query, "NOERROR, 10.0.0.2")
 }
 
+func TestSRVRecordsScaleConsulsDefaultWeight(t *testing.T) {
+	f := newFixture(t)
+	fromConsul := map[string]string{"muster.owner": "consul:dc1"}
+	f.register(registry.Instance{Service: "web", Address: "a.example", Port: 1, Weight: 1, Metadata: fromConsul})
+	f.register(registry.Instance{Service: "web", Address: "b.example", Port: 2})
+	f.want("web.service.muster. SRV", "NOERROR, 1 100 1 a.example., 1 100 2 b.example.")
+}
+
 func TestFurtherDomains(t *testing.T) {
 	f := newFixture(t)
 	f.register(registry.Instance{Service: "web", Address: "10.0.0.1", Port: 80})

@@ -221,8 +221,8 @@ type typeComparison struct {
 // setByRegistry has the fields of a type that its schema for requests leaves out.
 var setByRegistry = map[string][]string{
 	"Registration": {
-		"status", "status_since", "expired", "reported", "maintenance", "failing_host_check", "create_index",
-		"modify_index", "incarnation",
+		"status", "status_since", "expired", "reported", "maintenance", "failing_host_check", "consul_api",
+		"create_index", "modify_index", "incarnation",
 	},
 	"CheckDefinition": {"status", "output", "reason", "hold_time", "preserved", "changed_at"},
 }

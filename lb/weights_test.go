@@ -83,6 +83,19 @@ func TestWeightIsAShare(t *testing.T) {
 	}
 }
 
+func TestConsulsDefaultWeightCountsLikeTheOthers(t *testing.T) {
+	for _, strategy := range []string{"adaptive", "weighted"} {
+		synctest.Test(t, func(t *testing.T) {
+			list := instances(2)
+			list[0].Weight = 1
+			list[0].Metadata = map[string]string{"muster.owner": "consul:dc1"}
+			if got := percentages(t, newService(t, strategy, list), 1, succeeding(10, 10))[0]; got < 40 || got > 60 {
+				t.Errorf("%s: the instance from Consul got %.1f%%, want half", strategy, got)
+			}
+		})
+	}
+}
+
 func TestLatencyChoosesAmongEqualWeights(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		got := percentages(t, weightedService(t, 45, 45, 10), 2, succeeding(100, 10, 100))

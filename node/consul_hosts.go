@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/internal/registry/operation"
+	"github.com/musterhq/muster/internal/registry/weight"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -204,6 +205,14 @@ func (h Hosts) InService(name string) iter.Seq[*registry.Instance] {
 		services = append(services, s)
 	}
 	return h.instancesOf(slices.Values(services), name == MembersService)
+}
+
+// ScaleOf returns the scale for the weights of a service.
+func (h Hosts) ScaleOf(name string) weight.Scale {
+	if s := h.view.state.Service(name); s != nil {
+		return weight.ScaleOf(s.Instances())
+	}
+	return weight.Unchanged
 }
 
 // AllInstances yields all instances that the caller may read, including those of [MembersService].

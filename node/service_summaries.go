@@ -7,13 +7,10 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
+	"github.com/musterhq/muster/internal/registry/weight"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
-
-// consulDefaultWeight is the weight of an instance that is registered through Consul's API without
-// one.
-const consulDefaultWeight = 1
 
 // Summaries counts the instances of each service that match a query, in any status. It omits
 // services without a match. Do not change the tags and zones in the result. Call it within
@@ -55,9 +52,11 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 		summary.Rollout = new(summarizeRollout(r, s.CanaryShare()))
 	}
 	var consulDefault, ownDefault bool
+	scale := weight.ScaleOf(s.Instances())
 	for _, i := range instances {
-		consulDefault = consulDefault || i.Weight == consulDefaultWeight
-		ownDefault = ownDefault || i.Weight == registry.DefaultWeight
+		counted := scale.Apply(i).Weight
+		consulDefault = consulDefault || counted == weight.ConsulDefault
+		ownDefault = ownDefault || counted == registry.DefaultWeight
 		zone := summary.Zones[i.Zone]
 		zone.Instances++
 		if i.Discoverable() {

@@ -68,6 +68,10 @@ type Instance struct {
 	// only through the Consul-compatible API.
 	FailingHostCheck string `json:"failing_host_check,omitempty" bexpr:"failing_host_check"`
 
+	// ConsulAPI is true if the instance was registered through the Consul-compatible API. Load
+	// balancers need to know, because the default weight of that API is 1.
+	ConsulAPI bool `json:"consul_api,omitempty" bexpr:"-"`
+
 	// StatusSince is the time of the last change to Status. Entering or leaving maintenance also
 	// counts as a change. For a new instance, StatusSince is the creation time.
 	StatusSince Time `json:"status_since,omitempty" bexpr:"-"`
@@ -150,6 +154,7 @@ func (i *Instance) Clone() *Instance {
 func (i *Instance) Normalize() Instance {
 	n := *i.Clone()
 	n.clearRegistryFields()
+	n.ConsulAPI = n.Consul != nil
 
 	n.Service = FoldName(i.Service)
 	if n.Service != i.Service {

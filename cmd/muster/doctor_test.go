@@ -25,7 +25,8 @@ func TestDoctorWarnsOfMixedDefaultWeights(t *testing.T) {
 	t.Parallel()
 	addr := serveThreeNodes(t, func([]string) {})[0]
 	for _, body := range []string{
-		`{"Name": "mixed"}`, `{"Name": "old"}`, `{"Name": "equal", "Weights": {"Passing": 100}}`,
+		`{"Name": "mixed"}`, `{"Name": "mixed", "ID": "large", "Weights": {"Passing": 2}}`,
+		`{"Name": "old"}`, `{"Name": "scaled"}`, `{"Name": "equal", "Weights": {"Passing": 100}}`,
 	} {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodPut, addr+"/v1/agent/service/register",
 			strings.NewReader(body))
@@ -37,7 +38,9 @@ func TestDoctorWarnsOfMixedDefaultWeights(t *testing.T) {
 			t.Fatalf("%s: got %s, want 200", body, response.Status)
 		}
 	}
-	for _, line := range []string{"mixed --port 1", "equal --port 1", "canary --port 1", "canary --port 2 --weight 5"} {
+	for _, line := range []string{
+		"mixed --port 1", "scaled --port 1", "equal --port 1", "canary --port 1", "canary --port 2 --weight 5",
+	} {
 		run(t, addr, "register --address 10.0.0.7 "+line).wantSuccess()
 	}
 	got := run(t, addr, "doctor").wantSuccess().stdout

@@ -119,10 +119,13 @@ func serveService[T any](c *call, add func(*list, *registry.Instance, node.Host)
 
 	hosts := view.Hosts()
 	build := func(l *list) []byte {
+		// Load balancers read these lists. The lists of an agent and of a node have the stored
+		// weights, because registrars compare them with what they have sent.
+		scale := hosts.ScaleOf(name)
 		for i := range l.from(hosts.InService(name)) {
 			host := hosts.Of(i)
 			if node.HasTags(i, c.params["tag"]...) && c.hasNodeMeta(host) {
-				add(l, i, host)
+				add(l, scale.Apply(i), host)
 			}
 		}
 		return l.array()

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/internal/registry/versionrank"
+	"github.com/musterhq/muster/internal/registry/weight"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
@@ -68,8 +69,10 @@ func (s *Source) serviceNames(local, remote *view) []string {
 
 // copiesOf returns what a failover of a service would register, and what it would have to refuse.
 func (s *Source) copiesOf(name string, local, remote *view) (copies, refused []registrar.Entry) {
+	// A copy does not show that its original comes from Consul, so it gets the scaled weight.
+	scale := weight.ScaleOf(slices.Values(originals(remote, name)))
 	for _, original := range bestRankedOriginals(remote, name) {
-		e := s.copyOf(original)
+		e := s.copyOf(scale.Apply(original))
 		if e.Err == nil {
 			e.Err = local.me.Require(auth.Write, name)
 		}

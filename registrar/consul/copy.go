@@ -7,12 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/musterhq/muster/internal/registry/weight"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
-
-// defaultWeight is Consul's. Versions before 1.2.3 have no weights.
-const defaultWeight = 1
 
 // instance has the fields of an element of health/service that a copy needs.
 type instance struct {
@@ -52,7 +50,7 @@ func (i *instance) entry(owner string) registrar.Entry {
 		Port:     service.Port,
 		Tags:     slices.DeleteFunc(slices.Clone(service.Tags), func(tag string) bool { return tag == "" }),
 		Metadata: service.Meta,
-		Weight:   cmp.Or(service.Weights.Passing, defaultWeight),
+		Weight:   cmp.Or(service.Weights.Passing, weight.ConsulDefault), // Consul before 1.2.3 has none.
 		Lease:    registrar.CopyLease(),
 	})
 	if service.Port == 0 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
+	"github.com/musterhq/muster/internal/registry/weight"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -19,7 +20,7 @@ type Versions map[string]VersionCount
 type VersionCount struct {
 	Running int // instances with any status whose lease has not expired
 	Healthy int // instances in discovery; see [registry.Instance.Discoverable]
-	Weight  int // the total weight of the healthy instances
+	Weight  int // the total weight that the healthy instances count with
 
 	Callable  int // the healthy instances that accept mutual TLS, or all of them if that is optional
 	Unhealthy int // instances that fail a check or whose lease has expired, and are not in maintenance
@@ -72,7 +73,8 @@ func (s *Service) CanaryShare() float64 {
 }
 
 // Versions is like [State.Versions] for the current state of the transaction, and for a given policy
-// of the service. With nil, it leaves out only the copies from other sites.
+// of the service. With nil, it leaves out only the copies from other sites, and does not scale the
+// weights, as command version 1 requires.
 func (t *Txn) Versions(service string, policy *registry.Policy) Versions {
 	return countVersions(policy, slices.Values(slices.Collect(t.instances(service))))
 }
@@ -91,6 +93,10 @@ func countVersions(policy *registry.Policy, instances iter.Seq[*registry.Instanc
 	versions := Versions{}
 	isStale := eligible.Stale(policy, instances)
 	needsIdentity := policy.AccessRules().Enforced()
+	scale := weight.Unchanged
+	if policy != nil {
+		scale = weight.ScaleOf(instances)
+	}
 	for i := range instances {
 		if sitecopy.Site(i.ID) != "" || isStale(i) || eligible.VersionProblem(policy, i) != nil {
 			continue
@@ -101,7 +107,7 @@ func countVersions(policy *registry.Policy, instances iter.Seq[*registry.Instanc
 		}
 		if i.Discoverable() {
 			count.Healthy++
-			count.Weight += i.Weight
+			count.Weight += scale.Apply(i).Weight
 		}
 		if i.Discoverable() && (i.Identity || !needsIdentity) {
 			count.Callable++

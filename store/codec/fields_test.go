@@ -11,11 +11,13 @@ import (
 	"github.com/musterhq/muster/store/codec"
 )
 
+var withoutDerivedFields = cmpopts.IgnoreFields(registry.Instance{}, "ConsulAPI")
+
 // Each field is encoded alone. If it shares its number with another field, it comes back in that field.
 func TestEveryFieldIsEncoded(t *testing.T) {
 	for _, f := range sample.InstanceFields() {
 		got, err := codec.DecodeInstance(codec.AppendInstance(nil, f.Alone()))
-		if err != nil || !cmp.Equal(got, f.Alone()) {
+		if err != nil || !cmp.Equal(got, f.Alone(), withoutDerivedFields) {
 			t.Errorf("%s is lost in the encoding (error: %v): give it an unused number in store/codec/instance.go",
 				f.Path, err)
 		}

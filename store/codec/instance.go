@@ -63,6 +63,9 @@ func instanceFields(c *Coder, i *registry.Instance) {
 	String(c, 24, "display_name", &i.DisplayName)
 	String(c, 25, "maintenance_by", &i.MaintenanceBy)
 	String(c, 27, "reported_by", &i.ReportedBy)
+	if c.decoding {
+		i.ConsulAPI = i.Consul != nil // This field is derived, so it is not stored.
+	}
 }
 
 // documentFields describes what the client has registered. The results of the checks and the time

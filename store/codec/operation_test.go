@@ -159,7 +159,8 @@ func TestEveryOperationFieldIsEncoded(t *testing.T) {
 			value := reflect.New(typ).Elem()
 			set(value)
 			want := value.Interface().(operation.Operation)
-			if got, err := decodeOperation(encodeOperation(want)); err != nil || !cmp.Equal(want, got) {
+			got, err := decodeOperation(encodeOperation(want))
+			if err != nil || !cmp.Equal(want, got, withoutDerivedFields) {
 				t.Errorf("%s: got %+v, %v; want %+v", path, got, err, want)
 			}
 		}

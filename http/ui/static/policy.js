@@ -17,8 +17,10 @@ export function splitOf(name) {
   const split = new Map(Object.entries(state.policies.get(name)?.split ?? {}));
   const unaccepted = rolloutsOf(name).filter(rollout => !isAccepted(rollout));
   if (!unaccepted.length) return split;
-  const available = [...state.services.get(name)?.instances.values() ?? []].filter(isAvailable);
-  const weightOf = instances => instances.reduce((sum, {weight}) => sum + weight, 0);
+  const all = [...state.services.get(name)?.instances.values() ?? []];
+  const available = all.filter(isAvailable);
+  const scale = scaleOf(all);
+  const weightOf = instances => instances.reduce((sum, i) => sum + i.weight * (isFromConsul(i) ? scale : 1), 0);
   const byVersion = Map.groupBy(available, ({metadata}) => unaccepted.find(r => r.version === metadata?.version));
   const baseline = weightOf(byVersion.get(undefined) ?? []);
   byVersion.delete(undefined);
@@ -28,6 +30,15 @@ export function splitOf(name) {
     split.set(rollout.version, rollout.state === 'running' ? Math.min(fair, limit) : 0);
   }
   return split;
+}
+
+const isFromConsul = ({consul_api: consulAPI, metadata}) => consulAPI || metadata?.['muster.owner']?.startsWith('consul:');
+
+// Returns the factor for the weights of the instances from Consul, like ScaleOf in the package weight.
+function scaleOf(instances) {
+  const others = instances.filter(instance => !isFromConsul(instance));
+  if (!others.length || instances.filter(isFromConsul).some(({weight}) => weight !== 1)) return 1;
+  return Math.round(others.reduce((sum, {weight}) => sum + weight, 0) / others.length);
 }
 
 const isAccepted = rollout => rollout.state === 'promoted' || rollout.state === 'skipped';

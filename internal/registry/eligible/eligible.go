@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/internal/registry/sitecopy"
+	"github.com/musterhq/muster/internal/registry/weight"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -115,28 +116,38 @@ func isNewer(policy *registry.Policy, a, b *registry.Instance) bool {
 }
 
 // ForCalls prepares all instances of a service for a load balancer. It marks as being in
-// maintenance those that are [Stale], and those that the access rules make callers skip. It does not
-// change the list. The policy can be nil.
+// maintenance those that are [Stale], and those that the access rules make callers skip. It gives
+// each the weight that it counts with; see package weight. It does not change the list. The policy
+// can be nil.
 func ForCalls(policy *registry.Policy, instances []registry.Instance) []registry.Instance {
-	isStale := Stale(policy, func(yield func(*registry.Instance) bool) {
+	all := func(yield func(*registry.Instance) bool) {
 		for n := range instances {
 			if !yield(&instances[n]) {
 				return
 			}
 		}
-	})
-	var marked []registry.Instance
+	}
+	isStale := Stale(policy, all)
+	scale := weight.ScaleOf(all)
+
+	var changed []registry.Instance
 	for n := range instances {
-		if !isStale(&instances[n]) {
+		i := &instances[n]
+		scaled := scale.Apply(i)
+		stale := isStale(i)
+		if scaled == i && !stale {
 			continue
 		}
-		if marked == nil {
-			marked = slices.Clone(instances)
+		if changed == nil {
+			changed = slices.Clone(instances)
 		}
-		marked[n].Maintenance = registry.Maintenance{Enabled: true, Reason: StaleReason}
+		changed[n] = *scaled
+		if stale {
+			changed[n].Maintenance = registry.Maintenance{Enabled: true, Reason: StaleReason}
+		}
 	}
-	if marked != nil {
-		instances = marked
+	if changed != nil {
+		instances = changed
 	}
 	return policy.AccessRules().Callable(instances)
 }

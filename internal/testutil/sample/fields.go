@@ -45,6 +45,9 @@ var (
 
 	// outsideDocument has the fields that clients set, but that do not describe the instance.
 	outsideDocument = []string{"Instance.DisplayName", "Instance.RegistrationID"}
+
+	// derived has the fields that follow from others and are not stored. The tests leave them out.
+	derived = []string{"Instance.ConsulAPI"}
 )
 
 // exampleValues returns a value for each field for which [nextValue] finds no valid one. Each call
@@ -232,6 +235,9 @@ func fieldsOf[T any](parent Field[T], t reflect.Type) []Field[T] {
 		}
 		if !structField.IsExported() {
 			panic(f.Path + " must be exported, because other packages encode it")
+		}
+		if f.Within(derived...) {
+			continue
 		}
 		switch name, _, _ := strings.Cut(structField.Tag.Get("json"), ","); {
 		case name == "-", name == "":

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/registry/weight"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -19,7 +20,7 @@ type Service struct {
 	Policy  registry.Policy // without a policy, only its field Service is set
 	Healthy map[string]int  // the number of healthy instances, for each version that has registered ones
 
-	Instances []*registry.Instance // the healthy ones
+	Instances []*registry.Instance // the healthy ones, with the weights that they count with
 }
 
 // readService reads the latest state of a service, which need not exist.
@@ -36,11 +37,12 @@ func readService(ctx context.Context, client *apiclient.Client, name string) (Se
 	if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
 		return s, err
 	}
+	scale := weight.ScaleOf(slices.Values(found.Body.Instances))
 	for _, i := range found.Body.Instances {
 		healthy := s.Healthy[i.Version()]
 		if i.Discoverable() {
 			healthy++
-			s.Instances = append(s.Instances, i)
+			s.Instances = append(s.Instances, scale.Apply(i))
 		}
 		s.Healthy[i.Version()] = healthy
 	}
