@@ -28,7 +28,8 @@ import (
 //   - 2: A restore keeps instances with a live lease, and automatic rollouts with their verdicts.
 //     Rollouts can't be disabled while a rejected version runs, and do not count stale entries and
 //     invalid versions as their baseline. [DecideRollout] can restore the cap and forget a canary,
-//     and has more reasons.
+//     and has more reasons. A canary's share counts Consul's default weight as package weight says.
+//     Nodes refuse access rules that the caller may not set, and checks that they would never run.
 const CommandVersion = 2
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a
