@@ -1,8 +1,8 @@
 package fsm
 
 import (
+	"cmp"
 	"slices"
-	"strings"
 
 	"github.com/musterhq/muster/internal/registry/consulhost"
 	"github.com/musterhq/muster/internal/registry/operation"
@@ -26,16 +26,27 @@ type leaseRestore struct {
 	hosts     map[string]bool // of the instances that stay
 	consulIDs map[string]bool // of those instances; two services can't share one
 
+	// incarnations has the lowest incarnation of the instances that stay at an address and port.
+	incarnations map[endpoint]uint64
+
 	onLiveHosts []*registry.Instance // of the backup; they are stored after their hosts
 }
 
+type endpoint struct {
+	service, address string
+	port             int
+}
+
+func endpointOf(i *registry.Instance) endpoint { return endpoint{i.Service, i.Address, i.Port} }
+
 func newLeaseRestore(t *txn) *leaseRestore {
 	r := &leaseRestore{
-		live:      t.state.Registry,
-		at:        t.revision(),
-		services:  map[string]bool{},
-		hosts:     map[string]bool{},
-		consulIDs: map[string]bool{},
+		live:         t.state.Registry,
+		at:           t.revision(),
+		services:     map[string]bool{},
+		hosts:        map[string]bool{},
+		consulIDs:    map[string]bool{},
+		incarnations: map[endpoint]uint64{},
 	}
 	if !t.follows(2) { // In command version 1, a restore keeps no instance.
 		r.live = catalog.NewState()
@@ -47,10 +58,11 @@ func newLeaseRestore(t *txn) *leaseRestore {
 		if !hasLiveLease(i) {
 			continue
 		}
-		r.hosts[strings.Clone(i.Address)] = true
-		r.hosts[strings.Clone(consulhost.Of(i))] = true
+		r.hosts[i.Address] = true
+		r.hosts[consulhost.Of(i)] = true
+		r.incarnations[endpointOf(i)] = min(i.Incarnation, cmp.Or(r.incarnations[endpointOf(i)], i.Incarnation))
 		if hasConsulID(i) {
-			r.consulIDs[strings.Clone(i.ID)] = true
+			r.consulIDs[i.ID] = true
 		}
 	}
 	return r
@@ -96,6 +108,10 @@ func (r *leaseRestore) replaces(saved *registry.Instance) bool {
 
 // add stores an instance of the backup that no live instance replaces.
 func (r *leaseRestore) add(restored *catalog.Txn, saved *registry.Instance) {
+	if live := r.incarnations[endpointOf(saved)]; live > 0 {
+		// The newest entry of a port decides its version, and the live process has the port now.
+		saved.Incarnation = live - 1
+	}
 	if r.services[saved.Service] {
 		saved = r.expire(saved)
 	}

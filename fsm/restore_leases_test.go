@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/registry/consulhost"
+	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
 )
@@ -112,6 +113,19 @@ func TestRestoreChangesOnlyTheModifyIndexOfALiveInstance(t *testing.T) {
 	want.ModifyIndex = f.Applied()
 	if got := *f.instance("web", "a"); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestRestoredEntryDoesNotTakeThePortOfALiveInstance(t *testing.T) {
+	f := newLeaseFixture(t)
+	f.write(registerOp("web", "stale", "1"))
+	backup := backupOf(t, f.Machine)
+	f.write(leasedOp("web", "live", "2"))
+	f.restore(backup)
+	policy := &registry.Policy{Split: registry.Split{"2": 0}}
+	isStale := eligible.Stale(policy, f.Catalog().State().Service("web").Instances())
+	if !isStale(f.instance("web", "stale")) || isStale(f.instance("web", "live")) {
+		t.Error("calls to version 1 would reach the process of version 2")
 	}
 }
 

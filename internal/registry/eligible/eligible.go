@@ -102,8 +102,8 @@ func hasSeveralVersions(instances iter.Seq[*registry.Instance]) bool {
 	return false
 }
 
-// isNewer orders two entries by their registration. After a restore, all have the same index. A
-// version that is not accepted wins then, because the other choice could send calls to it.
+// isNewer orders two entries by their registration. Those of a restored backup have the same index.
+// A version that is not accepted wins then, because the other choice could send calls to it.
 func isNewer(policy *registry.Policy, a, b *registry.Instance) bool {
 	if a.Incarnation != b.Incarnation {
 		return a.Incarnation > b.Incarnation
