@@ -77,7 +77,7 @@ type Node struct {
 	StartedAt   time.Time `json:"started_at,omitzero"`
 	DiskFree    uint64    `json:"disk_free,omitempty"`    // bytes in the file system of the data directory
 	DiskSize    uint64    `json:"disk_size,omitempty"`    // bytes
-	DiskReserve uint64    `json:"disk_reserve,omitempty"` // free bytes below which the node refuses writes
+	DiskReserve uint64    `json:"disk_reserve,omitempty"` // free bytes below which only urgent writes succeed
 }
 
 // Values of [Node.State].
@@ -165,7 +165,7 @@ type Self struct {
 type Diagnosis struct {
 	DiskFree    uint64            `json:"disk_free"`            // bytes
 	DiskReserve uint64            `json:"disk_reserve"`         // bytes
-	DiskFull    bool              `json:"disk_full"`            // the node refuses writes
+	DiskFull    bool              `json:"disk_full"`            // the node accepts only urgent writes
 	DiskSync    registry.Duration `json:"disk_sync"`            // median time of a sync; 0 if the disk is full
 	DiskError   string            `json:"disk_error,omitempty"` // why DiskSync could not be measured
 	Links       []Link            `json:"links"`                // to all other nodes

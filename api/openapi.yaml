@@ -2747,7 +2747,7 @@ components:
         started_at: {$ref: '#/components/schemas/Time'}
         disk_free: {type: integer, format: int64, description: In bytes.}
         disk_size: {type: integer, format: int64, description: In bytes.}
-        disk_reserve: {type: integer, format: int64, description: The node rejects writes when fewer bytes than this are free.}
+        disk_reserve: {type: integer, format: int64, description: The node accepts only urgent writes when fewer bytes than this are free.}
     ClusterAddresses:
       type: object
       required: [id, nodes]
@@ -2782,7 +2782,7 @@ components:
       properties:
         disk_free: {type: integer, format: int64, description: In bytes.}
         disk_reserve: {type: integer, format: int64, description: In bytes.}
-        disk_full: {type: boolean, description: The node refuses writes.}
+        disk_full: {type: boolean, description: The node accepts only urgent writes.}
         disk_sync: {$ref: '#/components/schemas/Duration', description: The median time of a sync; 0 if the disk is full.}
         disk_error: {type: string, description: Why `disk_sync` could not be measured.}
         links:

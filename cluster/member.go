@@ -102,6 +102,7 @@ func New(ctx context.Context, c Config) (*Member, error) {
 			New:        identity.IsNew(),
 			OnFailure:  m.fail,
 			Stalls:     c.Raft.Stalls,
+			Disk:       c.Raft.Disk,
 			Logger:     c.Log,
 			RaftLogger: consensus.RaftLogger(c.Log),
 		})

@@ -82,7 +82,7 @@ type Config struct {
 	// leader its leadership, and a disk is stalled after 10 s.
 	RaftMultiplier int
 
-	// DiskReserve is the free disk space in bytes below which the node rejects writes. 0 means 5%
+	// DiskReserve is the free disk space in bytes that the node keeps for urgent writes. 0 means 5%
 	// of the file system, at most 256 MiB. If the reserve is too small, a full disk crashes the
 	// process before it rejects a write.
 	DiskReserve uint64

@@ -11,6 +11,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/cluster/consensus/workaround"
+	"github.com/musterhq/muster/store/diskclaim"
 	"github.com/musterhq/muster/store/diskspace"
 	"github.com/musterhq/muster/store/diskstall"
 	"github.com/musterhq/muster/store/memlimit"
@@ -69,6 +70,9 @@ func (c Config) withDefaults() Config {
 type StateMachine interface {
 	raft.BatchingFSM
 	CommandCodec
+
+	// ReserveClaim says whether a command may use the reserve of a full disk, and how much of it.
+	ReserveClaim(command []byte) diskclaim.Claim
 
 	// Applied returns the index of the last entry that is visible to readers.
 	Applied() uint64

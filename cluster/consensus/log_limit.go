@@ -71,24 +71,6 @@ func (n *Node) limitLog(ctx context.Context) {
 	}
 }
 
-// withinLogLimit returns a function for [batcher.send] that passes only the accepted commands to
-// send. It refuses commands instead of delaying them, because small writes would wait behind them.
-func (n *Node) withinLogLimit(send func(context.Context, []*proposal)) func(context.Context, []*proposal) {
-	return func(ctx context.Context, batch []*proposal) {
-		accepted := make([]*proposal, 0, len(batch))
-		for _, p := range batch {
-			if err := n.checkLogSpace(len(p.Data)); err != nil {
-				p.finish(nil, err)
-			} else {
-				accepted = append(accepted, p)
-			}
-		}
-		if len(accepted) > 0 {
-			send(ctx, accepted)
-		}
-	}
-}
-
 // checkLogSpace returns why the log has no room for a command of size bytes, or nil.
 func (n *Node) checkLogSpace(size int) error {
 	if size <= smallWriteBytes || !n.IsLeader() {

@@ -142,9 +142,6 @@ const (
 // If [fault.IsUnknown] is true for an error, the entry may be or become committed.
 // Otherwise it is not in the log.
 func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
-	if err := n.leaderRefusal(); err != nil {
-		return nil, err
-	}
 	if !n.transfers.lock.beginAppend() {
 		return nil, fault.ErrNotLeader // The leadership is being transferred.
 	}
@@ -170,7 +167,29 @@ func (n *Node) appendEntry(ctx context.Context, entry []byte) (any, error) {
 	}
 }
 
-// leaderRefusal returns why this leader takes no writes, or nil.
+// admitted returns a function for [batcher.send] that passes only the accepted commands to send. It
+// refuses the others instead of delaying them, because small and urgent writes would wait too.
+func (n *Node) admitted(send func(context.Context, []*proposal)) func(context.Context, []*proposal) {
+	return func(ctx context.Context, batch []*proposal) {
+		accepted := make([]*proposal, 0, len(batch))
+		for _, p := range batch {
+			err := n.checkLogSpace(len(p.Data))
+			if err == nil {
+				err = n.checkLeaderAccepts(p.Data)
+			}
+			if err != nil {
+				p.finish(nil, err)
+			} else {
+				accepted = append(accepted, p)
+			}
+		}
+		if len(accepted) > 0 {
+			send(ctx, accepted)
+		}
+	}
+}
+
+// leaderRefusal returns why this leader takes no ordinary writes, or nil.
 // The error is [fault.ErrNotLeader] if another node is about to take over.
 func (n *Node) leaderRefusal() error {
 	if n.HasResigned(n.Term()) {

@@ -21,6 +21,7 @@ import (
 	"github.com/musterhq/muster/cluster/consensus/workaround"
 	"github.com/musterhq/muster/cluster/peer"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/store/diskspace"
 )
 
 // Node is Raft on this node. Its methods can be called concurrently.
@@ -54,6 +55,7 @@ type Node struct {
 
 	logGrown    chan struct{}         // has a value if entries were applied; see [Node.limitLog]
 	logRefusals atomic.Uint64         // see [Node.checkLogSpace]
+	reserve     diskspace.Budget      // see [Node.checkLeaderAccepts]
 	slowDisk    atomic.Bool           // see [Node.probeDisk]
 	diverged    atomic.Pointer[error] // see [Node.Diverged]
 
@@ -105,7 +107,7 @@ func New(c Config, storage Storage, peers *peer.Table, log *slog.Logger) *Node {
 	// The peer port has the other half.
 	queueBytes := c.MemoryLimit.PeerCalls() / 4
 	n.entries = newEntryBatcher(c.Machine, n.id, n.SupportedCommands, queueBytes, n.appendEntry)
-	n.entries.send = n.withinLogLimit(n.entries.send)
+	n.entries.send = n.admitted(n.entries.send)
 	// The leader's response to a batch has each instance that was changed. A batch is limited to
 	// api.MaxOperations keys, so that its response is no larger than the response to a single write
 	// can be.

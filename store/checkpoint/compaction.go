@@ -10,10 +10,11 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/musterhq/muster/internal/durable"
+	"github.com/musterhq/muster/store/diskspace"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
-// needsCompaction reports whether the file is large and mostly empty.
+// needsCompaction reports whether the file is large and mostly empty, and can be compacted now.
 // It also returns the bytes of the content.
 func (c *File) needsCompaction() (used int64, needed bool) {
 	var size int64
@@ -24,7 +25,14 @@ func (c *File) needsCompaction() (used int64, needed bool) {
 	stats := c.db.Stats()
 	used = size - int64(stats.FreePageN+stats.PendingPageN)*int64(c.db.Info().PageSize)
 	wastesSpace := size > c.compactSize && size > compactRatio*used
-	return used, err == nil && wastesSpace
+	return used, err == nil && wastesSpace && c.hasRoomForCopy(used)
+}
+
+// hasRoomForCopy reports whether the disk can hold a second copy of the content with room to spare.
+// A copy that fills the disk even for a moment can make a write to the Raft log fail.
+func (c *File) hasRoomForCopy(used int64) bool {
+	free, _, err := diskspace.Measure(filepath.Dir(c.path))
+	return err == nil && free >= 2*uint64(used)
 }
 
 // compact copies the content to a new file, which then replaces the old one.

@@ -4,6 +4,10 @@
 // rejects new writes and gives up leadership when free space drops below a threshold. It can still
 // store entries replicated from other nodes.
 //
+// If no other voter can take over, the space below the threshold, the reserve, serves urgent
+// writes: those that take bad instances out of service and bring live ones back. A [Budget] limits
+// them.
+//
 // This package is part of the Muster server. It is not a stable API.
 package diskspace
 
@@ -98,7 +102,7 @@ func (m *Monitor) update() error {
 	logger := m.logger.With("directory", m.dir, "free", mebibytes(free), "reserve", mebibytes(u.Reserve))
 	switch {
 	case u.Low && !wasLow:
-		logger.Error("disk is nearly full, rejecting new writes and giving up leadership")
+		logger.Error("disk is nearly full, rejecting all but urgent writes and giving up leadership")
 	case wasLow && !u.Low:
 		logger.Info("disk space recovered, accepting writes again")
 	}

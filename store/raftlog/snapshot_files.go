@@ -122,7 +122,7 @@ func (s *snapshotStore) Create(version raft.SnapshotVersion, index, term uint64,
 	if err != nil {
 		return nil, err
 	}
-	if err := s.checkFreeSpace(newest.Size * 3 / 2); err != nil {
+	if err := s.checkFreeSpace(diskspace.ForNextSnapshot(newest.Size)); err != nil {
 		return nil, err
 	}
 	defer s.config.Stalls.Begin(s.path, 0)()
@@ -139,6 +139,9 @@ func (s *snapshotStore) checkFreeSpace(needed int64) error {
 	free, _, err := diskspace.Measure(s.path)
 	if err != nil {
 		return err
+	}
+	if s.config.Disk != nil {
+		needed += int64(s.config.Disk().Floor())
 	}
 	if free < uint64(needed) {
 		return fmt.Errorf("%w: snapshot requires about %d bytes, but only %d bytes are free at %s",
@@ -179,14 +182,24 @@ func (s *snapshotStore) writeError(err error) error {
 type snapshotSink struct {
 	raft.SnapshotSink
 	store    *snapshotStore
-	unsynced int // bytes
+	unsynced int   // bytes
+	refused  error // of a write for which there was no room
 	ended    bool
 	err      error
 }
 
 // Write syncs after each piece. With one sync at the end, a large snapshot would look like a disk
 // that hangs, and would delay the writes of the log.
+//
+// A snapshot can be much larger than the previous one, and the log goes on while it is written. So
+// Write also checks the free space each time.
 func (s *snapshotSink) Write(b []byte) (n int, err error) {
+	if s.store.config.Disk != nil && s.refused == nil {
+		s.refused = s.store.watch(func() error { return s.store.checkFreeSpace(int64(len(b))) })
+	}
+	if s.refused != nil {
+		return 0, s.refused
+	}
 	err = s.store.watch(func() error {
 		n, err = s.SnapshotSink.Write(b)
 		s.unsynced += n
@@ -202,6 +215,9 @@ func (s *snapshotSink) Write(b []byte) (n int, err error) {
 // Close finishes the snapshot and removes the oldest one.
 // After an error, the older snapshots are unchanged.
 func (s *snapshotSink) Close() error {
+	if s.refused != nil {
+		return errors.Join(s.refused, s.Cancel())
+	}
 	if s.ended {
 		return s.err
 	}

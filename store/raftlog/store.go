@@ -16,6 +16,7 @@ import (
 
 	"github.com/musterhq/muster/internal/durable"
 	"github.com/musterhq/muster/store/boltfile"
+	"github.com/musterhq/muster/store/diskspace"
 	"github.com/musterhq/muster/store/diskstall"
 )
 
@@ -37,6 +38,10 @@ type Config struct {
 	OnFailure func(error)
 
 	Stalls *diskstall.Monitor // watches all writes; may be nil
+
+	// Disk returns the last measurement of the disk. Snapshots leave its [diskspace.Usage.Floor] to
+	// the log. If the function is nil, they may use all free space.
+	Disk func() diskspace.Usage
 
 	Logger     *slog.Logger
 	RaftLogger hclog.Logger // for messages of hashicorp/raft

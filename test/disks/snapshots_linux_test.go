@@ -17,12 +17,14 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/store/diskspace"
 	"github.com/musterhq/muster/store/raftlog"
 )
 
 // smallStore is a Raft store with a disk of 256 KiB for its snapshots.
 type smallStore struct {
 	*raftlog.Store
+	usage   func() diskspace.Usage // may be nil
 	t       *testing.T
 	dataDir string
 	disk    string // mount point
@@ -44,7 +46,7 @@ func newSmallStore(t *testing.T) *smallStore {
 func (s *smallStore) open() {
 	s.t.Helper()
 	store, err := raftlog.Open(raftlog.Config{
-		DataDir: s.dataDir, RaftID: "n1", New: s.Store == nil,
+		DataDir: s.dataDir, RaftID: "n1", New: s.Store == nil, Disk: s.usage,
 		OnFailure: func(err error) { s.t.Errorf("the store has failed with %v, want that it continues", err) },
 		Logger:    slog.New(slog.DiscardHandler), RaftLogger: hclog.NewNullLogger(),
 	})
@@ -156,6 +158,26 @@ func TestSnapshotNeedsFreeSpace(t *testing.T) {
 	must(t, os.Remove(filler))
 	s.createSnapshot(8)
 	s.requireSnapshots(8, 4)
+}
+
+func TestSnapshotLeavesTheFloorToTheLog(t *testing.T) {
+	s := newSmallStore(t)
+	must(t, unix.Mount("none", s.disk, "", unix.MS_REMOUNT, "size=2m"))
+	must(t, s.Close())
+	s.usage = func() diskspace.Usage { return diskspace.Usage{} } // The floor is 1 MiB.
+	s.open()
+	s.createSnapshot(4)
+	sink, err := s.beginSnapshot(8)
+	must(t, err)
+	_, err = sink.Write(make([]byte, 700<<10))
+	must(t, err)
+	if _, err := sink.Write(make([]byte, 700<<10)); !errors.Is(err, fault.ErrDiskFull) {
+		t.Errorf("write: %v, want ErrDiskFull", err)
+	}
+	if err := sink.Close(); !errors.Is(err, fault.ErrDiskFull) {
+		t.Errorf("close: %v, want ErrDiskFull", err)
+	}
+	s.requireSnapshots(4)
 }
 
 func TestSnapshotThatFillsTheDiskIsRemoved(t *testing.T) {

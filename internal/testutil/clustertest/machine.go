@@ -17,6 +17,7 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/diskclaim"
 )
 
 // Machine is a state machine that records the log entries.
@@ -106,6 +107,7 @@ const CommandPrefix = "commands:"
 const (
 	RefusedPrefix = "refused" // starts a command that the state machine refuses
 	NewerPrefix   = "newer"   // starts a command of version 2
+	UrgentPrefix  = "urgent"  // starts a command that may use the reserve of a full disk
 	Padding       = "~"       // is dropped from the end of a command
 )
 
@@ -118,6 +120,14 @@ func (m *Machine) CheckCommand(data []byte) (keys []string, version int, err err
 		return []string{string(data)}, 2, nil
 	}
 	return []string{string(data)}, 1, nil
+}
+
+// ReserveClaim implements [consensus.StateMachine].
+func (m *Machine) ReserveClaim(command []byte) diskclaim.Claim {
+	if !bytes.HasPrefix(command, []byte(UrgentPrefix)) {
+		return diskclaim.Claim{}
+	}
+	return diskclaim.Claim{Urgency: diskclaim.UrgentDecision, Added: uint64(len(command))}
 }
 
 // EncodeEntry implements [consensus.StateMachine].

@@ -191,7 +191,7 @@ func addServerFlags(flags *pflag.FlagSet, c *server.Config) {
 	flags.BoolVar(&c.AllowStaleStart, "allow-stale-start", false,
 		"serve local reads before the node has caught up with the leader")
 	flags.Var((*cli.ByteSize)(&c.DiskReserve), "disk-reserve",
-		"reject writes when free disk space falls below this size "+
+		"keep this much disk space for urgent writes, such as expiries and rollbacks, and reject others "+
 			"(default 256MiB or 5% of the disk, whichever is smaller)")
 	flags.IntVar(&c.RaftMultiplier, "raft-multiplier", 1, "scale factor for Raft timeouts on slow networks or disks")
 	flags.Var((*cli.Networks)(&c.CheckAllow), "check-allow",
