@@ -1773,7 +1773,8 @@ components:
           items: {type: string}
           description: >-
             With `drain`. The names of the watches that have not acknowledged. `node:NAME` stands for a node whose watches are unknown
-            because it is unreachable, or was restarted or added less than 30 s ago. Nodes that share a name are listed by Raft ID.
+            because it is unreachable, or was restarted or added less than 30 s ago. A node from which no other node has heard for 55 s
+            is not listed. Nodes that share a name are listed by Raft ID.
 
     FailedStart:
       type: object

@@ -270,6 +270,10 @@ type Peers interface {
 	// IsUnreachable reports whether a node has not responded for a while.
 	IsUnreachable(raftID string) bool
 
+	// Silence returns for how long this node has tried in vain to reach a node, and has had no call
+	// from it either.
+	Silence(raftID string) time.Duration
+
 	// LeaderURL returns the base URL of the leader's API, or "" if it is unknown.
 	LeaderURL() string
 

@@ -232,3 +232,46 @@ func TestCallsAboutOneNodeAreRelayed(t *testing.T) {
 		want("acknowledge to a stopped node", other.Acknowledge(ctx, caller, hello.Watch, 0), fault.ErrTimeout)
 	})
 }
+
+func TestDrainStopsWaitingForADeadNode(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		leader, followers := leaderOf(t, network.startCluster())
+		for _, id := range []string{"early", "late", "restarted"} {
+			leader.register(id)
+		}
+		dead, alive := followers[0], followers[1]
+		dead.stop()
+		time.Sleep(45 * time.Second)
+		response, _ := leader.drain("early", time.Second)
+		wantDrained(t, response, 0, "node:"+dead.conf.ID)
+
+		time.Sleep(20 * time.Second)
+		response, took := alive.drain("late", 10*time.Second)
+		wantDrained(t, response, 0)
+		if took > time.Second {
+			t.Errorf("the drain took %s, want less than a second", took)
+		}
+
+		// A process can't know whom its predecessor has heard from.
+		alive.stop()
+		alive.mustStart()
+		time.Sleep(35 * time.Second)
+		response, _ = leader.drain("restarted", time.Second)
+		wantDrained(t, response, 0, "node:"+dead.conf.ID)
+	})
+}
+
+// A node that follows the leader keeps its watches, however long another node can't reach it.
+func TestDrainWaitsForANodeThatOnlyTheLeaderReaches(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, network *testNetwork) {
+		leader, followers := leaderOf(t, network.startCluster())
+		leader.register("p1")
+		defer network.Cut(followers[0].host, followers[1].host)()
+		defer network.Cut(followers[1].host, followers[0].host)()
+		time.Sleep(80 * time.Second)
+		response, _ := followers[0].drain("p1", time.Second)
+		wantDrained(t, response, 0, "node:"+followers[1].conf.ID)
+	})
+}

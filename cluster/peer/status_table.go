@@ -288,6 +288,15 @@ func (t *Table) Get(raftID string) Entry {
 // IsUnreachable is [Entry.Unreachable] for a member.
 func (t *Table) IsUnreachable(raftID string) bool { return t.Get(raftID).Unreachable() }
 
+// Silence returns for how long this node has tried in vain to reach a member, and has had no call
+// from it either. Time in which this node did not run, or did not know the member, does not count.
+func (t *Table) Silence(raftID string) time.Duration {
+	failingFor := t.Get(raftID).FailingFor
+	t.Directory.mu.Lock()
+	defer t.Directory.mu.Unlock()
+	return min(failingFor, time.Since(t.lastCalls[raftID]))
+}
+
 // Changed returns a channel that is closed when the next request for a status has a result.
 func (t *Table) Changed() <-chan struct{} {
 	t.mu.Lock()

@@ -121,3 +121,25 @@ func TestLateFailureDoesNotReplaceANewerStatus(t *testing.T) {
 		}
 	})
 }
+
+func TestSilenceEndsWithAResponseOrACall(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		table, hanging := openTables(t)
+		hanging.Store(true)
+		time.Sleep(time.Hour) // Nobody asks in this time, so it must not count.
+		defer concurrent.Start(t.Context(), table.Run)()
+		time.Sleep(time.Minute)
+		if got := table.Silence("b"); got < time.Minute-2*tableTimeout || got > time.Minute {
+			t.Errorf("b is silent for %s, want almost a minute", got)
+		}
+		if got := table.Silence("c"); got != 0 {
+			t.Errorf("c is silent for %s although it responds, want 0", got)
+		}
+
+		_ = table.admit(t.Context(), Process{RaftID: "b"}, string(callStatus)) // Even a refused call counts.
+		if got := table.Silence("b"); got > tableTimeout {
+			t.Errorf("b is silent for %s although it has just called", got)
+		}
+	})
+}

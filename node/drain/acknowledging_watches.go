@@ -313,6 +313,10 @@ type watchProgress struct {
 
 	// JustStarted means that the node may not know of watches that were lost before it started.
 	JustStarted bool `json:"just_started,omitempty"`
+
+	// Silent has the Raft IDs of the nodes from which this node has heard nothing for
+	// [abandonedAfter]. Nodes of version 0.1 leave it empty, so they never give up on a node.
+	Silent []string `json:"silent,omitempty"`
 }
 
 func (p watchProgress) complete() bool { return len(p.Pending)+len(p.Lost) == 0 && !p.JustStarted }

@@ -5,7 +5,8 @@
 // [Watchers].
 //
 // The node that received the deregistration request coordinates the drain. It polls all nodes until
-// every participating client has acknowledged the deregistration, or until the drain times out.
+// every participating client has acknowledged the deregistration, or until the drain times out. It
+// leaves out a node that has been gone for so long that its clients have abandoned it.
 //
 // This package is part of the Muster server. It is not a stable API.
 package drain
@@ -45,7 +46,9 @@ const (
 // Cluster is what this package needs of [node.Peers], which describes the methods.
 type Cluster interface {
 	RaftID() string
+	Voters() []string
 	NodeNames() map[string]string
+	Silence(raftID string) time.Duration
 	FormedCluster() bool
 	rpc.Caller
 }
@@ -77,10 +80,11 @@ type progressRequest struct {
 type nodeStatus struct {
 	name      string
 	responded bool // to the last request
+	abandoned bool // see [Drainer.markAbandoned]
 	progress  watchProgress
 }
 
-func (s *nodeStatus) complete() bool { return s.responded && s.progress.complete() }
+func (s *nodeStatus) complete() bool { return s.abandoned || (s.responded && s.progress.complete()) }
 
 // Drain waits until all acknowledging watches of some services, on all nodes, have acknowledged an
 // index. After the timeout, or when ctx ends, it returns what was acknowledged so far.
@@ -101,6 +105,7 @@ func (d *Drainer) Drain(ctx context.Context, services []string, index uint64, ti
 		left := max(0, time.Until(deadline))
 		request := progressRequest{Services: services, Index: index, Wait: min(left, maxWait), Names: missing}
 		d.askAll(ctx, nodes, request)
+		d.markAbandoned(nodes)
 
 		missing = nil
 		complete := true
@@ -126,11 +131,18 @@ func (d *Drainer) Drain(ctx context.Context, services []string, index uint64, ti
 }
 
 // askAll updates the status of all nodes whose progress may have changed, or that may have the
-// watches that other nodes have lost.
+// watches that other nodes have lost. While a node is silent, the others must say so in each round.
 func (d *Drainer) askAll(ctx context.Context, nodes map[string]*nodeStatus, r progressRequest) {
+	silent := d.silentNodes()
+	needsAll := len(r.Names) > 0 || len(silent) > 0
 	var calls sync.WaitGroup
 	for id, s := range nodes {
-		if s.complete() && len(r.Names) == 0 {
+		if slices.Contains(silent, id) {
+			// If the network drops its packets, a call would delay every drain.
+			s.responded = false
+			continue
+		}
+		if s.responded && s.progress.complete() && !needsAll {
 			continue
 		}
 		calls.Go(func() {
@@ -170,6 +182,7 @@ func (d *Drainer) progress(ctx context.Context, r progressRequest) (watchProgres
 		// started.
 		p.JustStarted = false
 	}
+	p.Silent = d.silentNodes()
 	return p, nil
 }
 
@@ -179,6 +192,9 @@ func result(nodes map[string]*nodeStatus) api.DrainResult {
 	clients := map[string]bool{}
 	unsureNodes := map[string]bool{} // They may have watches that the drain does not know.
 	for _, s := range nodes {
+		if s.abandoned {
+			continue
+		}
 		acknowledged += s.progress.Acknowledged
 		if !s.responded || s.progress.JustStarted {
 			unsureNodes[NodePrefix+s.name] = true

@@ -27,7 +27,11 @@ type testCluster struct {
 	unreachable map[string]bool
 	founders    map[string]bool
 	calls       map[string]int
+	silentSince map[link]time.Time
 }
+
+// link has the Raft IDs of a node and of another one that it listens to.
+type link struct{ from, to string }
 
 // member is one node's view of a testCluster. It implements [Cluster].
 type member struct {
@@ -36,6 +40,17 @@ type member struct {
 }
 
 func (m member) RaftID() string { return m.id }
+
+func (member) Voters() []string { return []string{"R1", "R2", "R3"} }
+
+func (m member) Silence(id string) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if since, silent := m.silentSince[link{m.id, id}]; silent {
+		return time.Since(since)
+	}
+	return 0
+}
 
 func (member) NodeNames() map[string]string {
 	return map[string]string{"R1": "n1", "R2": "n2", "R3": "n3"}
@@ -85,6 +100,7 @@ func testWithCluster(t *testing.T, test func(c *testCluster)) {
 		c := &testCluster{
 			T: t, drainers: map[string]*Drainer{}, catalogs: map[string]*catalog.Catalog{},
 			unreachable: map[string]bool{}, founders: map[string]bool{}, calls: map[string]int{},
+			silentSince: map[link]time.Time{},
 		}
 		for id := range (member{}).NodeNames() {
 			c.catalogs[id] = catalog.New(catalog.NewState())

@@ -290,6 +290,9 @@ func (m *Member) NodeNames() map[string]string {
 // IsUnreachable implements [node.Peers]. Members never stop.
 func (m *Member) IsUnreachable(string) bool { return false }
 
+// Silence implements [node.Peers]. Members never stop.
+func (m *Member) Silence(string) time.Duration { return 0 }
+
 // LeaderURL implements [node.Peers].
 func (m *Member) LeaderURL() string {
 	if leader, _ := m.log.leadership(); leader != nil {
