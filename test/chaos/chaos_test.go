@@ -28,9 +28,11 @@ func TestMain(m *testing.M) {
 	testcluster.RunTests(m)
 }
 
-// 20 writers and 20 readers use the same few instances, and 50 watchers follow all services, while faults happen. After
-// each round of three faults, the calls must be linearizable, and all nodes and watchers must have the same state.
-// Meanwhile, automatic rollouts must accept every good version of a service, and reject every broken one.
+// 20 writers and 20 readers use the same few instances, and 50 watchers follow all services, while
+// faults happen. After each round of three faults, the calls must be linearizable, and all nodes
+// and watchers must have the same state. Meanwhile, automatic rollouts must accept every good
+// version of a service, and reject every broken one, and each node must show the writes that it has
+// acknowledged.
 func TestConsistencyUnderRandomFaults(t *testing.T) {
 	if !testcluster.InNamespace() {
 		testutil.SkipUnavailable(t, "this machine does not allow network namespaces")
@@ -44,6 +46,7 @@ func TestConsistencyUnderRandomFaults(t *testing.T) {
 	t.Cleanup(r.running.Wait)
 	r.observeLeaders()
 	r.startWatchers(50)
+	r.startOwnWriteChecks(3)
 	finishRollouts := r.startRollouts()
 	start := time.Now()
 	defer func() { t.Log(r.summary(time.Since(start))) }() // even after a failure
@@ -51,6 +54,9 @@ func TestConsistencyUnderRandomFaults(t *testing.T) {
 		r.round()
 	}
 	finishRollouts()
+	if r.ownWritesShown.Load() == 0 {
+		t.Error("no node has shown a write of its own, so the test has not checked that")
+	}
 }
 
 // run is one run of the test.
@@ -67,12 +73,16 @@ type run struct {
 	writes, leaders        intervals
 	elections              atomic.Int64
 	accepted, rejected     atomic.Int64 // versions
+
+	// The reads that have shown the node's own write, and those that have waited for it in vain.
+	ownWritesShown, ownWritesLate atomic.Int64
 }
 
 // round injects three faults while clients use services of their own, and then checks the results.
 func (r *run) round() {
 	r.rounds++
 	round := workload.NewRound(r.t, r.rounds, 5, r.versions)
+	r.history = round.History
 	for _, c := range r.startClients(round) {
 		defer c.Close()
 	}
@@ -156,9 +166,11 @@ func (r *run) summary(took time.Duration) string {
 	return fmt.Sprintf("%d rounds in %s: %d calls, %d with an unknown result; "+
 		"%d writes acknowledged, longest time without one %s; "+
 		"%d elections, longest time without a leader %s; %s; "+
+		"%d own writes shown, %d late; "+
 		"%d observations of %d versions; rollouts: %d accepted, %d rejected; faults: %s",
 		r.rounds, took.Round(time.Second), r.calls, r.unknown, writes, longestWrite.Round(time.Millisecond),
 		r.elections.Load(), longestLeader.Round(time.Millisecond), r.watchers,
+		r.ownWritesShown.Load(), r.ownWritesLate.Load(),
 		observations, versions, r.accepted.Load(), r.rejected.Load(), strings.Join(faults, ", "))
 }
 

@@ -59,15 +59,15 @@ func (r *run) newClient() client {
 }
 
 // clientOf returns a client of the nodes with these names. Their port does not matter; see [addressBook.resolve].
-func (r *run) clientOf(
+func (c *cluster) clientOf(
 	names []string, dial func(ctx context.Context, network, address string) (net.Conn, error),
 ) *apiclient.Client {
 	options := apiclient.Options{
-		Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: r.tls},
+		Addresses: names, Transport: &http.Transport{DialContext: dial, TLSClientConfig: c.tls},
 	}
-	if r.token != "" { // The CA makes the client use HTTPS.
+	if c.token != "" { // The CA makes the client use HTTPS.
 		options.Credentials = apiclient.Credentials{
-			Token: auth.Secret(r.token), CAFile: filepath.Join(r.spare.PKI, auth.CAFile),
+			Token: auth.Secret(c.token), CAFile: filepath.Join(c.spare.PKI, auth.CAFile),
 		}
 	}
 	client, err := apiclient.NewWith(options)

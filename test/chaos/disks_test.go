@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -18,8 +17,9 @@ import (
 var diskFaults = []fault{
 	{"power of all nodes cut", func(c *cluster) func() { return cutPower(c, c.Nodes...) }},
 	{"power of one node cut", func(c *cluster) func() { return cutPower(c, anyNode(c)) }},
-	{"disk of the leader full", on(leader, fillDisk)},
-	{"disk of a follower full", on(follower, fillDisk)},
+	{"disk of the leader full", func(c *cluster) func() { return fillDisks(c, leader(c)) }},
+	{"disk of a follower full", func(c *cluster) func() { return fillDisks(c, follower(c)) }},
+	{"disks of all nodes full", func(c *cluster) func() { return fillDisks(c, c.Nodes...) }},
 	{"disk of the leader stalled", on(leader, stallDisk)},
 	{"disk of a follower stalled", on(follower, stallDisk)},
 	{"disk of the leader failed", on(leader, failDisk)},
@@ -54,29 +54,6 @@ func cutPower(c *cluster, nodes ...*testcluster.Process) func() {
 func stallDisk(c *cluster, p *testcluster.Process) func() {
 	c.disks[p].Stall()
 	return c.disks[p].Resume
-}
-
-// fillDisk leaves less space than the node reserves, but enough for its writes in progress.
-func fillDisk(c *cluster, p *testcluster.Process) func() {
-	const remaining = 12 << 20 // bytes
-	var free syscall.Statfs_t
-	if err := syscall.Statfs(p.DataDir, &free); err != nil {
-		c.t.Fatal(err)
-	}
-	path := filepath.Join(c.disks[p].Path, "filler")
-	f, err := os.Create(path) //nolint:gosec // in a temporary directory
-	if err == nil {
-		err = syscall.Fallocate(int(f.Fd()), 0, 0, int64(free.Bavail)*free.Bsize-remaining)
-		_ = f.Close()
-	}
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return func() {
-		if err := os.Remove(path); err != nil {
-			c.t.Fatal(err)
-		}
-	}
 }
 
 // failDisk makes all reads and writes of a running node fail. The node must exit and log the reason, because its memory

@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/test/consistency"
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -36,6 +37,7 @@ type cluster struct {
 	throttles []*throttle                                // one for each watcher
 	faults    []fault                                    // that this machine allows and MUSTER_CHAOS_ONLY selects
 	addresses addressBook
+	history   *consistency.History // of the current round
 
 	// For the clients of a secure cluster.
 	token string
@@ -47,6 +49,7 @@ func startCluster(t *testing.T, duration time.Duration) *cluster {
 	t.Helper()
 	c := &cluster{t: t, random: testutil.NewRand(t)}
 	c.faults = slices.Concat(processFaults, networkFaults, membershipFaults, moveFaults, watcherFaults, doubleFaults)
+	c.faults = append(c.faults, restoreFault)
 	only := os.Getenv("MUSTER_CHAOS_ONLY")
 	if duration >= minReplacementRun || only != "" {
 		c.faults = append(c.faults, rollingReplacement)

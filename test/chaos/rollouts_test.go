@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	sdk "github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
@@ -70,7 +71,9 @@ func (r *run) release(deployer *sdk.Client, current *version, name string, isBro
 	}
 	canary, err := r.startVersion(deployer, name, status)
 	if err != nil {
-		r.t.Errorf("register version %s: %v", name, err)
+		if api.ErrorCode(err) != api.CodeDiskFull { // Full disks take no new instances.
+			r.t.Errorf("register version %s: %v", name, err)
+		}
 		concurrent.Sleep(r.t.Context(), time.Second)
 		return current
 	}

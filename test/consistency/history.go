@@ -24,11 +24,15 @@ type Kind uint8
 const (
 	Register Kind = iota
 	Deregister
-	Report // sets the status
-	Read   // linearizable
+	Report  // sets the status
+	Read    // linearizable
+	Backup  // saves the instance
+	Restore // sets the instance to what the last backup has saved
 )
 
-func (k Kind) String() string { return [...]string{"register", "deregister", "report", "read"}[k] }
+func (k Kind) String() string {
+	return [...]string{"register", "deregister", "report", "read", "backup", "restore"}[k]
+}
 
 // Call is a call about one instance.
 type Call struct {
@@ -130,6 +134,25 @@ func (h *History) RecordRead(client int, start time.Duration, service string, in
 	}
 }
 
+// RecordBackup records a backup that was requested at a time and has just been received.
+func (h *History) RecordBackup(start time.Duration) { h.recordForAll(start, Backup, result{}) }
+
+// RecordRestore records a restore of the last backup, which was started at a time and has just
+// returned an error or nil.
+func (h *History) RecordRestore(start time.Duration, err error) {
+	if err == nil || fault.IsUnknown(err) {
+		h.recordForAll(start, Restore, result{unknown: err != nil})
+	}
+}
+
+func (h *History) recordForAll(start time.Duration, kind Kind, r result) {
+	for _, service := range h.services {
+		for n := range h.instances {
+			h.record(0, start, Call{Kind: kind, Service: service, ID: instanceID(n)}, r)
+		}
+	}
+}
+
 func (h *History) record(client int, start time.Duration, c Call, r result) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -159,7 +182,34 @@ func (h *History) operations() []porcupine.Operation {
 		o.ClientId = -1 - n // Its client makes further calls meanwhile.
 		all = append(all, o)
 	}
-	return all
+	return append(all, repetitions(slices.Concat(h.known, h.unknown))...)
+}
+
+// lateTry is how long after the response to a write another try of that write may still take
+// effect.
+const lateTry = time.Second
+
+// repetitions returns a copy of each write that was in progress during a restore. A restore forgets
+// the idempotency keys, so a write that the client sends to two nodes may be applied before it and
+// again after it. If it was applied only once, the copy changes nothing directly after the
+// original.
+func repetitions(all []porcupine.Operation) (copies []porcupine.Operation) {
+	for _, calls := range partition(all) {
+		restores := slices.DeleteFunc(slices.Clone(calls), func(o porcupine.Operation) bool {
+			return o.Input.(Call).Kind != Restore
+		})
+		for _, o := range calls {
+			isWrite := slices.Contains([]Kind{Register, Deregister, Report}, o.Input.(Call).Kind)
+			overlaps := func(r porcupine.Operation) bool { return o.Call <= r.Return && r.Call <= o.Return }
+			if isWrite && slices.ContainsFunc(restores, overlaps) {
+				o.Output = result{unknown: true}
+				o.Return += int64(lateTry)
+				o.ClientId = -1 - len(all) - len(copies)
+				copies = append(copies, o)
+			}
+		}
+	}
+	return copies
 }
 
 // Check returns an error if the calls are not linearizable, or if the timeout is too short to find out. If they are
@@ -182,9 +232,9 @@ func (h *History) Check(timeout time.Duration, file string) error {
 // model is the specification of one instance. Instances are independent, so each is checked separately.
 var model = porcupine.Model{
 	Partition: partition,
-	Init:      func() any { return instance{} },
+	Init:      func() any { return withBackup{} },
 	Step: func(state, input, output any) (bool, any) {
-		return step(state.(instance), input.(Call), output.(result))
+		return state.(withBackup).step(input.(Call), output.(result))
 	},
 	DescribeOperation: func(input, output any) string { return describe(input.(Call), output.(result)) },
 	DescribeState:     func(state any) string { return fmt.Sprintf("%+v", state) },
@@ -197,7 +247,24 @@ type instance struct {
 	status  registry.Status
 }
 
+// withBackup is the state of an instance in the registry and in the last backup.
+type withBackup struct{ live, saved instance }
+
 // step reports whether a call can have a result, and returns the next state.
+func (s withBackup) step(c Call, r result) (possible bool, next withBackup) {
+	possible = true
+	switch c.Kind {
+	case Backup:
+		s.saved = s.live
+	case Restore:
+		s.live = s.saved
+	default:
+		possible, s.live = step(s.live, c, r)
+	}
+	return possible, s
+}
+
+// step is like [withBackup.step] for reads and writes.
 func step(i instance, c Call, r result) (possible bool, next instance) {
 	switch {
 	case c.Kind == Read:

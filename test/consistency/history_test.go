@@ -30,6 +30,8 @@ var (
 	deregister = Call{Kind: Deregister}
 	unhealthy  = Call{Kind: Report, Status: registry.Unhealthy}
 	read       = Call{Kind: Read}
+	backup     = Call{Kind: Backup}
+	restore    = Call{Kind: Restore}
 )
 
 func TestCheckFindsCallsThatAreNotLinearizable(t *testing.T) {
@@ -59,6 +61,18 @@ func TestCheckFindsCallsThatAreNotLinearizable(t *testing.T) {
 		"unknown write is never applied": {linearizable: true, calls: []recorded{
 			{1, register1, ok}, {1, deregister, nil}, {1, read, shows1},
 		}},
+		"restore undoes the writes since the backup": {linearizable: true, calls: []recorded{
+			{1, register1, ok}, {0, backup, ok}, {1, register2, ok}, {0, restore, ok}, {1, read, shows1},
+		}},
+		"restore keeps a later write": {calls: []recorded{
+			{1, register1, ok}, {0, backup, ok}, {1, register2, ok}, {0, restore, ok}, {1, read, shows2},
+		}},
+		"backup lacks a write": {calls: []recorded{
+			{1, register1, ok}, {0, backup, ok}, {0, restore, ok}, {1, read, notFound},
+		}},
+		"write after a restore is lost": {calls: []recorded{
+			{1, register1, ok}, {0, backup, ok}, {0, restore, ok}, {1, register2, ok}, {1, read, shows1},
+		}},
 		"unknown write is read before it started": {calls: []recorded{
 			{1, register1, ok}, {1, read, shows2}, {1, register2, nil},
 		}},
@@ -86,6 +100,30 @@ func TestCheckFindsCallsThatAreNotLinearizable(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWriteDuringARestoreMayBeAppliedTwice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := NewHistory([]string{""}, 1)
+		next := func() time.Duration {
+			time.Sleep(time.Second)
+			return h.Now()
+		}
+		write := Call{Kind: Register, ID: instanceID(0), Version: "1"}
+		instance := write.Instance()
+		instance.Status = registry.Healthy
+
+		h.RecordBackup(next())
+		start := next()
+		h.RecordRead(2, next(), "", []*registry.Instance{&instance})
+		h.RecordRestore(next(), nil)
+		h.RecordRead(2, next(), "", nil)
+		h.RecordWrite(1, start, write, nil)
+		h.RecordRead(2, next(), "", []*registry.Instance{&instance})
+		if err := h.Check(0, filepath.Join(t.TempDir(), "calls.html")); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 func TestRecordWriteUsesTheErrorOfTheCall(t *testing.T) {
