@@ -128,7 +128,7 @@ func (r *leaseRestore) expire(i *registry.Instance) *registry.Instance {
 		return r.at.SetExpired(i, true)
 	}
 	for _, c := range i.Checks {
-		expiry := operation.ExpireLease{LeaseName: operation.LeaseName{Check: c.Name, Index: c.LeaseIndex}}
+		expiry := operation.ExpireLease{Check: c.Name, Index: c.LeaseIndex}
 		i, _ = expiry.Next(i, r.at) // It can't fail, and ignores a check without a running TTL.
 	}
 	return i

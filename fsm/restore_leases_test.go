@@ -162,7 +162,8 @@ func TestRestoreKeepsTheMaintenanceOfALiveHost(t *testing.T) {
 }
 
 func consulOp(service, id, hostAddress string, checks ...registry.Check) operation.Register {
-	i := registry.Instance{Service: service, ID: consulhost.InstanceID(id, "alpha"), Address: hostAddress, Checks: checks}
+	i := registry.Instance{Service: service, ID: consulhost.InstanceID(id, "alpha"), Address: hostAddress}
+	i.Checks = checks
 	i.Consul = &registry.Consul{Host: "alpha", ID: id}
 	return operation.Register{Instance: i.Normalize()}
 }
@@ -182,7 +183,8 @@ func TestRestoreKeepsInstancesWithATTLCheckAndTheirHost(t *testing.T) {
 	start("old", "moved", "10.0.0.1")
 	start("web", "stopped", "10.0.0.1")
 	backup := backupOf(t, f.Machine)
-	f.write(operation.Deregister{Service: "old", ID: "moved:alpha"}, operation.Deregister{Service: "web", ID: "stopped:alpha"})
+	f.write(operation.Deregister{Service: "old", ID: "moved:alpha"})
+	f.write(operation.Deregister{Service: "web", ID: "stopped:alpha"})
 	f.write(consulOp(registry.HostService, consulhost.RecordConsulID, "10.0.0.2"))
 	start("web", "moved", "10.0.0.2")
 

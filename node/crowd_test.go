@@ -55,7 +55,7 @@ func TestLeasesWaitWhileManyClientsConnect(t *testing.T) {
 						i, _ := c.leader.Machine.Catalog().State().Instance("web", "a")
 						isAboutToExpire := second >= test.expiry && second < test.expiry+3
 						if !isAboutToExpire && i.Expired != (second > test.expiry) {
-							t.Fatalf("expired is %t after %d s, want an expiry after %d s", i.Expired, second, test.expiry)
+							t.Fatalf("expired is %t after %d s, want it after %d s", i.Expired, second, test.expiry)
 						}
 					}
 				})

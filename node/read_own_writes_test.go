@@ -45,7 +45,8 @@ func TestNodeShowsTheStateThatHasRefusedItsWrite(t *testing.T) {
 		c.follower.Pause()
 		removal := operation.Deregister{Service: "web", ID: "a"}
 		write(t, c.leader, 0, removal)
-		maintenance := operation.SetMaintenance{Service: "web", ID: "a", Maintenance: registry.Maintenance{Enabled: true}}
+		maintenance := operation.SetMaintenance{Service: "web", ID: "a"}
+		maintenance.Maintenance.Enabled = true
 		request := node.WriteRequest{Operations: []operation.Operation{maintenance}}
 		_, err := c.follower.Node.Write(t.Context(), node.Caller{}, request)
 		if !errors.Is(err, registry.ErrServiceNotFound) && !errors.Is(err, registry.ErrInstanceNotFound) {

@@ -22,7 +22,8 @@ type crowd struct {
 func (c *crowd) count(open int) (begins bool) {
 	now := time.Now()
 	if now.Sub(c.since) > crowdTime {
-		c.fewest, c.since = open-1, now
+		c.fewest = open
+		c.since = now
 	}
 	c.fewest = min(c.fewest, open-1)
 	if open-c.fewest < crowdSize {
