@@ -2,6 +2,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -31,7 +32,7 @@ func BenchmarkRecoveryOfHealthChecks(b *testing.B) {
 // the other nodes took to find those.
 func checkFailingInstances(t testing.TB) time.Duration {
 	c := testcluster.StartNodes(t, 3, nil)
-	registerChecked := func(n int, id, address string) {
+	checked := func(id, address string) registry.Instance {
 		t.Helper()
 		i := instance("checked", id)
 		if _, err := fmt.Sscanf(address, "127.0.0.1:%d", &i.Port); err != nil {
@@ -42,7 +43,7 @@ func checkFailingInstances(t testing.TB) time.Duration {
 			Type: "http", Path: "/health", Fall: 2,
 			Interval: registry.Duration(time.Second), Timeout: registry.Duration(time.Second / 2),
 		}}
-		mustCall(t, c.URL(n%3), apiclient.Register(i))
+		return i
 	}
 	var servers []*httptest.Server
 	var ids []string
@@ -50,9 +51,8 @@ func checkFailingInstances(t testing.TB) time.Duration {
 		servers = append(servers, httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})))
 		defer servers[n].Close()
 		ids = append(ids, fmt.Sprint("i", n))
-		registerChecked(n, ids[n], servers[n].Listener.Addr().String())
+		mustCall(t, c.URL(n%3), apiclient.Register(checked(ids[n], servers[n].Listener.Addr().String())))
 	}
-	registerChecked(0, "registry", c.Nodes[0].HTTPAddr())
 	testcluster.AwaitWrites(t, c.URLs()...)
 	waitForHealthy := func(nodes []int, want ...string) {
 		t.Helper()
@@ -77,15 +77,10 @@ func checkFailingInstances(t testing.TB) time.Duration {
 	}
 
 	// A node must not check the registry itself.
-	waitFor(t, func(context.Context) error {
-		for _, i := range mustCall(t, c.URL(0),
-			apiclient.Discover("checked", apiclient.Query{Status: registry.StatusAny})).Body.Instances {
-			if i.ID == "registry" && (i.Checks[0].Status != registry.Unknown || i.Checks[0].Output == "") {
-				return fmt.Errorf("the check of a node is %+v", i.Checks[0])
-			}
-		}
-		return nil
-	})
+	_, err := call(t.Context(), c.URL(0), apiclient.Register(checked("registry", c.Nodes[0].HTTPAddr())))
+	if !errors.Is(err, registry.ErrInvalid) {
+		t.Errorf("the registration of a check of a node: %v, want that it is invalid", err)
+	}
 
 	leader := c.Leader()
 	isolated, other := (leader+1)%3, (leader+2)%3
