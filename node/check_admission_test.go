@@ -71,7 +71,12 @@ func TestNoCheckIsRefusedUntilAnUpgradeIsComplete(t *testing.T) {
 	c := newCluster(t)
 	c.SetCommandVersion(1)
 	write(t, c.leader, 0, registration("b"))
-	if err := tryRegister(t, c.Join("n3", "", refuseBodies), expecting("fine")); err != nil {
+	strict := c.Join("n3", "", refuseBodies)
+	if err := tryRegister(t, strict, expecting("fine")); err != nil {
 		t.Errorf("got %v, want no error", err)
+	}
+	c.SetCommandVersion(2)
+	if err := tryRegister(t, strict, expecting("another")); !errors.Is(err, registry.ErrInvalid) {
+		t.Errorf("the first write after the upgrade: %v, want that it is invalid", err)
 	}
 }

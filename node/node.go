@@ -241,6 +241,9 @@ type Log interface {
 	// not committed.
 	VoteError() error
 
+	// SupportedCommands returns the highest command version that all nodes support.
+	SupportedCommands() int
+
 	// Term returns the newest term that this node knows.
 	Term() uint64
 

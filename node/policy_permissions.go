@@ -114,10 +114,12 @@ func (n *Node) requireSameRules(ctx context.Context, caller Caller, c fsm.Policy
 	return n.refuse(caller, refusal)
 }
 
-// hasVersion1Members reports whether the log still has command version 1, because an upgrade from
-// Muster 0.1 is not complete. Until it is, a node refuses no request that 0.1 accepts, so that the
-// result does not depend on which node a client reaches.
-func (n *Node) hasVersion1Members() bool { return n.machine.State().Commands == 1 }
+// hasVersion1Members reports whether an upgrade from Muster 0.1 is not complete. Until it is, a node
+// refuses no request that 0.1 accepts, so that the result does not depend on which node a client
+// reaches. The state alone can't tell, because it changes its version only with the next write.
+func (n *Node) hasVersion1Members() bool {
+	return n.machine.State().Commands < 2 && n.log.SupportedCommands() < 2
+}
 
 // admitCommand returns an error if a command about one service must not be proposed.
 func (n *Node) admitCommand(

@@ -232,6 +232,13 @@ func (m *Member) Age() (time.Duration, bool) {
 	return time.Since(m.pausedAt), true
 }
 
+// SupportedCommands implements [node.Log]; see [Log.SetCommandVersion].
+func (m *Member) SupportedCommands() int {
+	m.log.mu.Lock()
+	defer m.log.mu.Unlock()
+	return m.log.version
+}
+
 // VoteError implements [node.Log].
 func (m *Member) VoteError() error { return nil }
 
