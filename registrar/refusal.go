@@ -86,7 +86,12 @@ type invalidChangeError struct {
 
 func (e *invalidChangeError) Error() string { return e.origin + ": " + e.problem.Error() }
 
-func (e *invalidChangeError) Unwrap() error { return e.problem }
+// Unwrap returns a problem that names the origin, because a command prints only the problem.
+func (e *invalidChangeError) Unwrap() error {
+	problem := *e.problem
+	problem.Detail = e.origin + ": " + problem.Detail
+	return &problem
+}
 
 // withInvalidChange converts the error of a batch to an [invalidChangeError] if it is one.
 func withInvalidChange(err error, batch Plan) error {

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -11,6 +13,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/registry"
 )
 
 const databases = `owner: databases
@@ -78,6 +82,16 @@ func TestApplyWithOneWrongFieldChangesNothing(t *testing.T) {
 	testutil.WriteFile(t, dir+"/a.yaml", databases)
 	testutil.WriteFile(t, dir+"/b.yml", "owner: b\ninstances: [{service: b, address: localhost, prot: 1}]")
 	wantNoWrite(t, addr, "", func() { run(t, addr, "apply -f", dir).wantError(exitUsage, "b.yml, line 2: prot") })
+}
+
+func TestApplyNamesTheEntryThatANodeRefuses(t *testing.T) {
+	addr := serveCluster(t, func(c *node.Config) {
+		c.CheckRefusal = func(context.Context, *registry.Instance, registry.Check) error {
+			return errors.New("no probes")
+		}
+	})
+	text := strings.Replace(databases, "port: 2", "port: 2, checks: [{type: tcp}]", 1)
+	applyText(t, addr, text, "").wantError(exitUsage, "file.yaml, line 5", "would never run: no probes")
 }
 
 func TestApplyPrunesOnlyItsOwnInstances(t *testing.T) {

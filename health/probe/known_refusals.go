@@ -54,7 +54,7 @@ func knownAddresses(host string) []netip.Addr {
 }
 
 const bodyNotAllowed = "expect_body requires the target address to be in a check-allow network; " +
-	"remove expect_body or ask the operator to add the address to the check-allow setting"
+	"remove expect_body or ask the operator to add the address to the check-allow setting of all nodes"
 
 // checkTarget is like [Guard.Check], but also applies the guard's rule for expect_body.
 func (p *Prober) checkTarget(t *Target, to netip.AddrPort) error {
