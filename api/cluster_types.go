@@ -232,6 +232,7 @@ type RestoreResponse struct {
 	Services  int    `json:"services"`
 
 	// RolloutsDisabled has the services that had automatic rollouts in the snapshot, and have none
-	// now. A restore disables them only while the cluster has a node of version 0.1.
+	// now. A restore disables them only if it keeps the service's split, or while the cluster has a
+	// node of version 0.1.
 	RolloutsDisabled []string `json:"rollouts_disabled,omitempty"`
 }

@@ -2875,8 +2875,8 @@ components:
           type: array
           items: {$ref: '#/components/schemas/Name'}
           description: >-
-            The services that had automatic rollouts in the snapshot, and have none now. A restore disables them only while the cluster has
-            a node of version 0.1.
+            The services that had automatic rollouts in the snapshot, and have none now. A restore disables them only if it keeps the
+            service's split, or while the cluster has a node of version 0.1.
 
     CertificateRequest:
       type: object

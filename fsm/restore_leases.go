@@ -12,7 +12,8 @@ import (
 
 // leaseRestore carries the instances with a live lease through a restore. Their heartbeats are
 // newer evidence than any backup, so they stay as they are. Their hosts keep their record and their
-// maintenance, because both decide whether an instance is in discovery.
+// maintenance, because both decide whether an instance is in discovery. A split that gives one of
+// them no calls stays too, because it is how an operator stops a bad version.
 //
 // If a service has leases now, its processes are known to this registry. Its other leases in the
 // backup have then probably ended, so they are restored as expired, and a heartbeat revives them.
@@ -25,6 +26,8 @@ type leaseRestore struct {
 	services  map[string]bool // that have leases now, expired or not
 	hosts     map[string]bool // of the instances that stay
 	consulIDs map[string]bool // of those instances; two services can't share one
+
+	stopped map[string]bool // services whose split gives no calls to an instance that stays
 
 	// incarnations has the lowest incarnation of the instances that stay at an address and port.
 	incarnations map[endpoint]uint64
@@ -46,6 +49,7 @@ func newLeaseRestore(t *txn) *leaseRestore {
 		services:     map[string]bool{},
 		hosts:        map[string]bool{},
 		consulIDs:    map[string]bool{},
+		stopped:      map[string]bool{},
 		incarnations: map[endpoint]uint64{},
 	}
 	if !t.follows(2) { // In command version 1, a restore keeps no instance.
@@ -63,6 +67,9 @@ func newLeaseRestore(t *txn) *leaseRestore {
 		r.incarnations[endpointOf(i)] = min(i.Incarnation, cmp.Or(r.incarnations[endpointOf(i)], i.Incarnation))
 		if hasConsulID(i) {
 			r.consulIDs[i.ID] = true
+		}
+		if p := r.live.Policy(i.Service); p != nil && p.Split.Share(i.Version()) == 0 {
+			r.stopped[i.Service] = true
 		}
 	}
 	return r
@@ -168,4 +175,22 @@ func (r *leaseRestore) keepLive(restored *catalog.Txn) {
 	for _, i := range r.onLiveHosts {
 		restored.RestoreOnItsHost(i, r.at)
 	}
+}
+
+// keepSplits copies the splits that stop a live instance into the restored policies.
+func (r *leaseRestore) keepSplits(restored *catalog.Txn) error {
+	for live := range r.live.Policies() {
+		if !r.stopped[live.Service] {
+			continue
+		}
+		next := copyOfPolicy(restored, live.Service, r.at.Index)
+		next.Split = live.Split
+		next.SplitSince = live.SplitSince
+		next.AutoRollout = nil // A service can't have both.
+		next.Rollouts = nil
+		if err := restored.SetPolicy(r.at.Index, live.Service, next); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"fmt"
+	"maps"
 	"reflect"
 	"strings"
 	"testing"
@@ -126,6 +127,40 @@ func TestRestoredEntryDoesNotTakeThePortOfALiveInstance(t *testing.T) {
 	isStale := eligible.Stale(policy, f.Catalog().State().Service("web").Instances())
 	if !isStale(f.instance("web", "stale")) || isStale(f.instance("web", "live")) {
 		t.Error("calls to version 1 would reach the process of version 2")
+	}
+}
+
+func TestRestoreKeepsASplitThatStopsALiveInstance(t *testing.T) {
+	for name, test := range map[string]struct {
+		saved      registry.Policy
+		live, want registry.Split
+	}{
+		"stopped":     {live: registry.Split{"2": 0}, want: registry.Split{"2": 0}},
+		"left out":    {live: registry.Split{"1": 100}, want: registry.Split{"1": 100}},
+		"not running": {live: registry.Split{"3": 0}},
+		"gets some": {
+			saved: registry.Policy{Split: registry.Split{"2": 5}},
+			live:  registry.Split{"2": 50}, want: registry.Split{"2": 5},
+		},
+		"saved rollouts": {
+			saved: registry.Policy{AutoRollout: new(registry.Duration(time.Hour))},
+			live:  registry.Split{"2": 0}, want: registry.Split{"2": 0},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newLeaseFixture(t)
+			test.saved.Service, test.saved.Retries = "web", new(3)
+			f.commit(PolicyChange{Policy: test.saved.Normalize()})
+			backup := backupOf(t, f.Machine)
+			live := registry.Policy{Service: "web", Split: test.live, AutoRollout: new(registry.Duration)}
+			f.commit(PolicyChange{Policy: live.Normalize()})
+			f.write(leasedOp("web", "a", "1"), leasedOp("web", "b", "2"))
+			f.restore(backup)
+			got := f.Catalog().State().Policy("web")
+			if !maps.Equal(got.Split, test.want) || got.RolloutDuration() > 0 || got.Retries == nil {
+				t.Errorf("got %+v, want the retries of the backup and the split %s", got, test.want)
+			}
+		})
 	}
 }
 

@@ -104,6 +104,9 @@ func readStaged(t *txn, checksum []byte) (store.State, error) {
 			return backup, err
 		}
 	}
+	if err := leases.keepSplits(txn); err != nil {
+		return backup, err
+	}
 
 	err = keepEnforcedRules(state.Registry, txn, e.index)
 	backup.Registry = txn.Commit()

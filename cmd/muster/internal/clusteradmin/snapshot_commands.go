@@ -238,7 +238,7 @@ func restoreSnapshot(p *cli.Program, cmd *cobra.Command, client *apiclient.Clien
 	}
 	r := response.Body
 	if len(r.RolloutsDisabled) > 0 {
-		p.Hintf("warning: automatic rollouts are now disabled for %s, so all versions receive traffic; "+
+		p.Hintf("warning: automatic rollouts are now disabled for %s, so their verdicts no longer apply; "+
 			"stop the instances of any faulty version, then run 'muster rollout enable SERVICE'",
 			strings.Join(r.RolloutsDisabled, ", "))
 	}
