@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"maps"
+	"strings"
 
 	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/registry"
@@ -43,8 +44,13 @@ func (m *Machine) ReserveClaim(data []byte) diskclaim.Claim {
 		return diskclaim.Claim{}
 	}
 	records, recordBytes := changedRecords(state, e.commands[0])
+	var service string
+	if w, ok := e.commands[0].(Write); ok && len(w.Operations) > 0 {
+		service, _ = w.Operations[0].Target()
+	}
 	return diskclaim.Claim{
 		Urgency: urgency,
+		Service: strings.Clone(service), // A substring would keep the whole command in memory.
 		Added:   uint64(commandCopies*len(data) + changeBytes*records + 2*recordBytes),
 		Copied:  uint64(copiedPageBytes * records),
 		State:   uint64(state.Size()),

@@ -68,6 +68,9 @@ func TestWhichCommandsMayUseTheReserve(t *testing.T) {
 		}
 	}
 
+	if got := m.ReserveClaim(writeOf(deregister).Encode()).Service; got != "shop" {
+		t.Errorf("a deregistration claims for the service %q, want shop", got)
+	}
 	host := m.ReserveClaim(HostMaintenanceChange{Host: "10.0.0.1", Enabled: true}.Encode())
 	if want := uint64(3 * changeBytes); host.Added < want {
 		t.Errorf("the maintenance of three instances claims %d bytes, want at least %d", host.Added, want)

@@ -26,6 +26,10 @@ const (
 type Claim struct {
 	Urgency Urgency
 
+	// Service is the service that a request changes, or the first of several. It is empty for the
+	// maintenance of a host.
+	Service string
+
 	// Added is what the write adds to the log and to the state.
 	Added uint64
 

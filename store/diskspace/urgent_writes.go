@@ -30,15 +30,20 @@ func ForNextSnapshot(newest int64) int64 { return newest * 3 / 2 }
 // that, because a fast client could fill the disk between two measurements. So a budget also counts
 // the claims that it has granted recently.
 //
+// A request counts the recent claims of its service twice. So however fast one service writes, it
+// leaves as much as it has taken, and the others can still take their instances out.
+//
 // The zero value is ready for use. Its methods are safe for concurrent use.
 type Budget struct {
 	mu            sync.Mutex
-	recent        []grant // the oldest first
-	added, copied uint64  // the sums of recent
+	recent        []grant           // the oldest first
+	added, copied uint64            // the sums of recent
+	byService     map[string]uint64 // the same as added
 }
 
 type grant struct {
 	at            time.Time
+	service       string
 	added, copied uint64
 }
 
@@ -56,15 +61,19 @@ func (b *Budget) Grant(c diskclaim.Claim, newestSnapshot int64, disks []Usage) b
 	unsettled := b.added + c.Added + min(b.copied+c.Copied, c.State)
 	needed := unsettled + uint64(ForNextSnapshot(newestSnapshot))
 	for _, disk := range disks {
-		floor := disk.Floor()
+		left := disk.Floor()
 		if c.Urgency == diskclaim.UrgentRequest {
-			floor *= 2
+			left += disk.Floor() + b.byService[c.Service]
 		}
-		if disk.Free < floor+needed {
+		if disk.Free < left+needed {
 			return false
 		}
 	}
-	b.recent = append(b.recent, grant{at: time.Now(), added: c.Added, copied: c.Copied})
+	if b.byService == nil {
+		b.byService = map[string]uint64{}
+	}
+	b.byService[c.Service] += c.Added
+	b.recent = append(b.recent, grant{at: time.Now(), service: c.Service, added: c.Added, copied: c.Copied})
 	b.added += c.Added
 	b.copied += c.Copied
 	return true
@@ -72,8 +81,13 @@ func (b *Budget) Grant(c diskclaim.Claim, newestSnapshot int64, disks []Usage) b
 
 func (b *Budget) forgetSettled() {
 	for len(b.recent) > 0 && time.Since(b.recent[0].at) >= settleTime {
-		b.added -= b.recent[0].added
-		b.copied -= b.recent[0].copied
+		settled := b.recent[0]
+		b.added -= settled.added
+		b.copied -= settled.copied
+		b.byService[settled.service] -= settled.added
+		if b.byService[settled.service] == 0 {
+			delete(b.byService, settled.service)
+		}
 		b.recent = b.recent[1:]
 	}
 }

@@ -1,6 +1,7 @@
 package diskspace
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -60,6 +61,26 @@ func TestLoopingClientUsesNeitherTheFloorNorTheRoomForDecisions(t *testing.T) {
 		}
 		if want := 2 * disk.Floor(); disk.Free < want || disk.Free > want+writeBytes {
 			t.Errorf("%d bytes are free, want just over %d", disk.Free, want)
+		}
+	})
+}
+
+func TestServicesThatWriteInALoopLeaveRoomForOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b Budget
+		disks := []Usage{{Free: 12 << 20, Reserve: 24 << 20}}
+		request := func(service string) bool {
+			claim := diskclaim.Claim{Urgency: diskclaim.UrgentRequest, Service: service, Added: 2 << 10}
+			return b.Grant(claim, 0, disks)
+		}
+		for second := range 120 {
+			for n := range 10_000 {
+				request(fmt.Sprint("loop-", n%5))
+			}
+			if !request("quiet") {
+				t.Fatalf("a request of another service is refused after %d s", second)
+			}
+			time.Sleep(time.Second)
 		}
 	})
 }
