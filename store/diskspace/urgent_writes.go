@@ -49,7 +49,8 @@ type grant struct {
 
 // Grant reports whether a claim fits on each of the disks, and counts it if so. Given the size of
 // the newest snapshot, it leaves room for the next one, because only a snapshot lets the log reuse
-// its space.
+// its space. But it leaves no more than the claims take, so that a snapshot that is larger than the
+// reserve does not stop all writes.
 func (b *Budget) Grant(c diskclaim.Claim, newestSnapshot int64, disks []Usage) bool {
 	if c.Urgency == diskclaim.NotUrgent {
 		return false
@@ -59,7 +60,7 @@ func (b *Budget) Grant(c diskclaim.Claim, newestSnapshot int64, disks []Usage) b
 	b.forgetSettled()
 
 	unsettled := b.added + c.Added + min(b.copied+c.Copied, c.State)
-	needed := unsettled + uint64(ForNextSnapshot(newestSnapshot))
+	needed := unsettled + min(uint64(ForNextSnapshot(newestSnapshot)), unsettled)
 	for _, disk := range disks {
 		left := disk.Floor()
 		if c.Urgency == diskclaim.UrgentRequest {

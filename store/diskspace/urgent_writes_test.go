@@ -27,7 +27,10 @@ func TestBudgetLeavesRoomForTheLogAndTheNextSnapshot(t *testing.T) {
 		"request at its limit":     {request, 0, 2*floor + 99, false},
 		"decision":                 {decision, 0, floor + 100, true},
 		"decision at the floor":    {decision, 0, floor + 99, false},
-		"no room for the snapshot": {decision, 1000, floor + 1599, false},
+		"room for the snapshot":    {decision, 10, floor + 115, true},
+		"no room for the snapshot": {decision, 10, floor + 114, false},
+		"huge snapshot":            {decision, 1 << 30, floor + 200, true},
+		"half for a huge snapshot": {decision, 1 << 30, floor + 199, false},
 		"copies of a small state":  {copying(100), 0, floor + 100, true},
 		"copies of a large state":  {copying(999), 0, floor + 100, false},
 	} {
