@@ -47,6 +47,7 @@ type lease struct {
 	id            string
 	lastAck       time.Time // when the last acknowledged heartbeat was sent
 	lastHeartbeat time.Time // end of the last try to send a heartbeat
+	unanswered    bool      // that try has failed, so a paused node may still have it
 	stopped       bool
 }
 
@@ -142,7 +143,7 @@ func (l *leases) sendBatch(leases []*lease, node string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, one := range active {
-		one.lastHeartbeat = time.Now()
+		one.lastHeartbeat, one.unanswered = time.Now(), !acknowledged
 		if acknowledged {
 			one.lastAck = start
 		}
@@ -169,11 +170,16 @@ func (l *leases) stopHeartbeats(n int) {
 }
 
 // recordFault records that the leader or a node that receives heartbeats fails or returns.
-// Near faults, leases may last twice as long.
+// Near faults, leases may last twice as long. A node that returns may forward a heartbeat that it had not answered.
 func (l *leases) recordFault() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.faults = append(l.faults, time.Now())
+	for _, one := range l.all {
+		if one.unanswered {
+			one.lastHeartbeat, one.unanswered = time.Now(), false
+		}
+	}
 }
 
 // monitor reads the expired instances from the memory of a node again and again.
