@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/span"
 )
 
 // ownWriteWait limits how long a read waits for a write that this node has acknowledged.
@@ -48,7 +49,12 @@ func (n *Node) awaitOwnWrite(ctx context.Context, w *ownWrite) {
 	if !n.HasLeader() {
 		timeout -= time.Since(w.at)
 	}
-	if timeout > 0 {
-		_ = n.waitForIndex(ctx, w.index, timeout, func() error { return nil })
-	}
+
+	// Unlike other waits, this one continues during the shutdown, in which the node still serves
+	// reads.
+	ctx, s := span.Child(ctx, "wait for own write")
+	defer s.End()
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	_ = n.machine.WaitForIndex(ctx, w.index)
 }

@@ -38,6 +38,17 @@ func TestNodeShowsTheWritesThatItHasAcknowledged(t *testing.T) {
 	})
 }
 
+func TestNodeThatShutsDownShowsItsWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t)
+		c.follower.Pause()
+		write(t, c.follower, 0, registration("a"))
+		c.follower.Node.BeginShutdown()
+		time.AfterFunc(300*time.Millisecond, c.follower.Resume)
+		c.wantRead(t, true, 300*time.Millisecond)
+	})
+}
+
 func TestNodeShowsTheStateThatHasRefusedItsWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t)
