@@ -182,7 +182,7 @@ func (w *world) restore(ctx context.Context, backup []byte) {
 	_, err := apiclient.RestoreSnapshot(ctx, w.operator, "", time.Minute, bytes.NewReader(backup), int64(len(backup)))
 	w.note("restored: %v", err)
 	w.restartTTLs(restoreGrace) // The restore may have waited for a leader.
-	w.checkLeases() // The next heartbeat would hide a removal.
+	w.checkLeases()             // The next heartbeat would hide a removal.
 }
 
 // floodReports makes the leader drop reports.
