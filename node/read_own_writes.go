@@ -49,6 +49,9 @@ func (n *Node) awaitOwnWrite(ctx context.Context, w *ownWrite) {
 	if !n.HasLeader() {
 		timeout -= time.Since(w.at)
 	}
+	if timeout <= 0 {
+		return
+	}
 
 	// Unlike other waits, this one continues during the shutdown, in which the node still serves
 	// reads.
