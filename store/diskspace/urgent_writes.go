@@ -38,7 +38,7 @@ type Budget struct {
 	mu            sync.Mutex
 	recent        []grant           // the oldest first
 	added, copied uint64            // the sums of recent
-	byService     map[string]uint64 // the same as added
+	byService     map[string]uint64 // the part of added that each service has claimed
 }
 
 type grant struct {
