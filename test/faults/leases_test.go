@@ -3,6 +3,7 @@ package faults
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -47,7 +48,7 @@ type lease struct {
 	id            string
 	lastAck       time.Time // when the last acknowledged heartbeat was sent
 	lastHeartbeat time.Time // end of the last try to send a heartbeat
-	unanswered    bool      // that try has failed, so a paused node may still have it
+	unanswered    bool      // that try has timed out, so a paused node may still have it
 	stopped       bool
 }
 
@@ -143,7 +144,7 @@ func (l *leases) sendBatch(leases []*lease, node string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, one := range active {
-		one.lastHeartbeat, one.unanswered = time.Now(), !acknowledged
+		one.lastHeartbeat, one.unanswered = time.Now(), errors.Is(err, context.DeadlineExceeded)
 		if acknowledged {
 			one.lastAck = start
 		}
