@@ -126,11 +126,15 @@ func TestRunPrefersItsZoneAtAPortForTCP(t *testing.T) {
 	c.wantStatus(exitOK)
 }
 
-func TestRunStartsProcessWhoseTracingTheProxyDoesNotSupport(t *testing.T) {
-	t.Setenv("OTEL_TRACES_EXPORTER", "console")
+func TestProxyStartsDespiteTracingSettingsThatItDoesNotSupport(t *testing.T) {
+	t.Setenv("OTEL_TRACES_EXPORTER", "otlp,console")
+	t.Setenv("OTEL_TRACES_SAMPLER", "xray")
 	run(t, serveInstances(t), "run shop --port 1 --proxy -- sh -c", "echo $OTEL_TRACES_EXPORTER").
-		want(exitOK, "console\n")
-	run(t, serveInstances(t), "proxy --listen 127.0.0.1:0").wantError(exitUsage, "OTEL_TRACES_EXPORTER")
+		want(exitOK, "otlp,console\n")
+	proxy := start(t, serveInstances(t), "proxy --listen 127.0.0.1:0")
+	proxy.stderr.waitFor(t, "OTEL_TRACES_SAMPLER")
+	proxy.stderr.waitFor(t, "proxy is ready")
+	proxy.stop(exitOK)
 }
 
 func TestProxyRefusesWrongFlags(t *testing.T) {

@@ -6,6 +6,7 @@ package tracing
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"os"
 	"slices"
@@ -30,20 +31,20 @@ const flushTime = 2 * time.Second
 // ask for traces. OTEL_SERVICE_NAME replaces the name of the service. The caller must call stop,
 // which exports the remaining spans for up to 2 s.
 //
-// The error names a variable with a bad value.
-// Call [LogErrors] first: the exporter reports to that logger which other values it ignores.
+// Problems are logged as by [Open].
 func Start(
 	ctx context.Context,
+	log *slog.Logger,
 	service string,
 	attrs ...attribute.KeyValue,
-) (provider trace.TracerProvider, stop func(), err error) {
-	e, err := Open(ctx)
+) (provider trace.TracerProvider, stop func()) {
+	e := Open(ctx, log)
 	if e == nil {
-		return nil, func() {}, err
+		return nil, func() {}
 	}
 	serviceName := []attribute.KeyValue{semconv.ServiceName(service)}
 	provider = newProvider(slices.Concat(serviceName, attrs, e.attributes), e.batcher)
-	return provider, func() { e.Close(ctx) }, nil
+	return provider, func() { e.Close(ctx) }
 }
 
 // Exporter exports the spans of several services that run in one process.
@@ -54,10 +55,25 @@ type Exporter struct {
 }
 
 // Open returns an exporter that runs until [Exporter.Close], or nil if the environment does not ask
-// for traces. Errors are as for [Start].
-func Open(ctx context.Context) (*Exporter, error) {
+// for traces. From then on, log gets the errors of OpenTelemetry in the whole process.
+//
+// A variable with a bad value is logged, and turns the traces off. It is no error, because such
+// variables are often set for a whole machine or pod, and are meant for other programs.
+func Open(ctx context.Context, log *slog.Logger) *Exporter {
+	LogErrors(log)
+	e, err := open(ctx, log)
+	if err != nil {
+		log.WarnContext(ctx, "tracing is disabled", "error", err)
+	}
+	return e
+}
+
+func open(ctx context.Context, log *slog.Logger) (*Exporter, error) {
+	if !isRequested(ctx, log) {
+		return nil, nil
+	}
 	exporter, err := newExporter(ctx)
-	if exporter == nil || err != nil {
+	if err != nil {
 		return nil, err
 	}
 	source, err := resource.New(ctx, resource.WithTelemetrySDK(), resource.WithFromEnv())
@@ -105,19 +121,27 @@ func newProvider(attributes []attribute.KeyValue, processors ...sdktrace.SpanPro
 	return sdktrace.NewTracerProvider(options...)
 }
 
-// newExporter returns nil if traces are off.
-func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
-	_, endpoint := otlpSetting("ENDPOINT")
-	name := strings.ToLower(os.Getenv("OTEL_TRACES_EXPORTER"))
-	disabled := strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") || name == "none"
-	configured := name != "" || endpoint != ""
-	if disabled || !configured {
-		return nil, nil
+// isRequested reports whether the environment asks for traces over OTLP. It logs the other exporters
+// in the list OTEL_TRACES_EXPORTER.
+func isRequested(ctx context.Context, log *slog.Logger) bool {
+	if strings.EqualFold(os.Getenv("OTEL_SDK_DISABLED"), "true") {
+		return false
 	}
+	names := strings.Fields(strings.ReplaceAll(strings.ToLower(os.Getenv("OTEL_TRACES_EXPORTER")), ",", " "))
+	if len(names) == 0 {
+		_, endpoint := otlpSetting("ENDPOINT")
+		return endpoint != ""
+	}
+	for _, name := range names {
+		if name != "otlp" && name != "none" {
+			log.WarnContext(ctx, "ignoring unsupported exporter in OTEL_TRACES_EXPORTER", "exporter", name,
+				"hint", "only otlp and none are supported")
+		}
+	}
+	return slices.Contains(names, "otlp") && !slices.Contains(names, "none")
+}
 
-	if name != "" && name != "otlp" {
-		return nil, fmt.Errorf("OTEL_TRACES_EXPORTER: %q is not supported; use otlp or none", name)
-	}
+func newExporter(ctx context.Context) (sdktrace.SpanExporter, error) {
 	if err := checkEndpoint(); err != nil {
 		return nil, err
 	}

@@ -28,6 +28,7 @@ func TestSettings(t *testing.T) {
 		{variables: "TRACES_EXPORTER=otlp", on: true},
 		{variables: "EXPORTER_OTLP_TRACES_ENDPOINT=https://127.0.0.1:1/x EXPORTER_OTLP_PROTOCOL=grpc", on: true},
 		{variables: endpoint + "TRACES_SAMPLER=parentbased_traceidratio TRACES_SAMPLER_ARG=0.5", on: true},
+		{variables: "TRACES_EXPORTER=console,OTLP", on: true, err: "exporter=console"},
 		{variables: "TRACES_EXPORTER=zipkin", err: "OTEL_TRACES_EXPORTER"},
 		{variables: "EXPORTER_OTLP_ENDPOINT=localhost:4318", err: "OTEL_EXPORTER_OTLP_ENDPOINT must be an http://"},
 		{variables: endpoint + "EXPORTER_OTLP_TRACES_PROTOCOL=http/json", err: "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"},
@@ -40,11 +41,12 @@ func TestSettings(t *testing.T) {
 				name, value, _ := strings.Cut(variable, "=")
 				t.Setenv("OTEL_"+name, value)
 			}
-			provider, stop, err := Start(t.Context(), "test")
+			var out bytes.Buffer
+			provider, stop := Start(t.Context(), slog.New(slog.NewTextHandler(&out, nil)), "test")
 			defer stop()
-			if (provider != nil) != test.on || (err != nil) != (test.err != "") ||
-				(err != nil && !strings.Contains(err.Error(), test.err)) {
-				t.Errorf("got provider %v and error %v, want on = %v and error %q", provider, err, test.on, test.err)
+			log := out.String()
+			if (provider != nil) != test.on || (log != "") != (test.err != "") || !strings.Contains(log, test.err) {
+				t.Errorf("got provider %v and log %q, want on = %v and %q", provider, log, test.on, test.err)
 			}
 		})
 	}
@@ -82,10 +84,9 @@ func TestLogLinesHaveTheTraceID(t *testing.T) {
 func TestErrorsAreLoggedAtALimitedRate(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
-	LogErrors(log)
 	t.Setenv("OTEL_TRACES_EXPORTER", "otlp")
 	t.Setenv("OTEL_EXPORTER_OTLP_TIMEOUT", "5s")
-	_, stop, _ := Start(t.Context(), "test")
+	_, stop := Start(t.Context(), log, "test")
 	stop()
 	if got := out.String(); !strings.Contains(got, "OTLP_TIMEOUT") || strings.Contains(got, "level=DEBUG") {
 		t.Errorf("got\n%swant only an error about the timeout", got)

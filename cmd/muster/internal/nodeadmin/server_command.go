@@ -110,12 +110,8 @@ Without --tls-dir, the node listens only on the loopback interface unless --inse
 			}
 
 			defer concurrent.Start(cmd.Context(), process.ReapOrphans)()
-			tracing.LogErrors(c.Logger)
-			provider, stopTracing, err := tracing.Start(cmd.Context(), "muster",
+			provider, stopTracing := tracing.Start(cmd.Context(), c.Logger, "muster",
 				semconv.ServiceInstanceID(c.ID), semconv.ServiceVersion(c.Version))
-			if err != nil {
-				return cli.UsageError(err)
-			}
 			c.TracerProvider = provider
 			if err := runServer(cmd.Context(), p, c, startNode); err != nil {
 				// stopTracing would wait for the collector of traces, and a failed node must not

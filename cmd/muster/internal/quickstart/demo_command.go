@@ -57,11 +57,7 @@ If OTEL_EXPORTER_OTLP_ENDPOINT is set, the nodes and the sample services also ex
 			if err != nil {
 				return err
 			}
-			tracing.LogErrors(slog.New(slog.NewTextHandler(p.Stderr, nil)))
-			exporter, err := tracing.Open(cmd.Context())
-			if err != nil {
-				return cli.UsageError(err)
-			}
+			exporter := tracing.Open(cmd.Context(), slog.New(slog.NewTextHandler(p.Stderr, nil)))
 			defer exporter.Close(cmd.Context())
 			fmt.Fprintln(p.Stdout, "Starting three nodes and the sample services ...")
 			return nodeadmin.IgnoreIfDone(cmd.Context(), runDemo(cmd.Context(), p, layout, allowedHosts, exporter))

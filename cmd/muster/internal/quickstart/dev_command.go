@@ -133,10 +133,7 @@ func runDev(ctx context.Context, p *cli.Program, d *devCommand) (err error) {
 	}
 
 	log := d.log.NewLogger(p.Stderr)
-	tracing.LogErrors(log)
-	if d.exporter, err = tracing.Open(ctx); err != nil {
-		return cli.UsageError(err)
-	}
+	d.exporter = tracing.Open(ctx, log)
 	memory := memmonitor.New(log)
 	defer memory.Start()()
 	d.memory = memlimit.Node(memory.Limit()) / memlimit.Node(d.nodes)

@@ -80,11 +80,7 @@ On SIGINT or SIGTERM, the proxy stops accepting connections and finishes in-flig
 
 			p.DetachOutput(log.ReportLost)
 			logger := log.NewLogger(p.Stderr)
-			tracing.LogErrors(logger)
-			tracers, stopTracing, err := tracing.Start(cmd.Context(), caller)
-			if err != nil {
-				return cli.UsageError(err)
-			}
+			tracers, stopTracing := tracing.Start(cmd.Context(), logger, caller)
 			defer stopTracing()
 
 			sdkConfig := client.Config{
