@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"slices"
@@ -93,9 +94,24 @@ func reaches(target, listener *net.TCPAddr) bool {
 	if !listener.IP.IsUnspecified() {
 		return target.IP.Equal(listener.IP)
 	}
-	local, _ := net.InterfaceAddrs()
-	return target.IP.IsLoopback() || slices.ContainsFunc(local, func(a net.Addr) bool {
-		network, ok := a.(*net.IPNet)
-		return ok && network.IP.Equal(target.IP)
-	})
+	return target.IP.IsLoopback() || mayBeLocal(target, net.InterfaceAddrs)
+}
+
+// mayBeLocal returns false if a target is known to be on another machine. Tests replace
+// listAddresses.
+func mayBeLocal(target *net.TCPAddr, listAddresses func() ([]net.Addr, error)) bool {
+	local, err := listAddresses()
+	if err == nil {
+		return slices.ContainsFunc(local, func(a net.Addr) bool {
+			network, ok := a.(*net.IPNet)
+			return ok && network.IP.Equal(target.IP)
+		})
+	}
+	// The list needs netlink, which systemd's RestrictAddressFamilies can forbid. Binding is only the
+	// second choice, because it succeeds for every address on a machine with ip_nonlocal_bind.
+	socket, err := net.ListenUDP("udp", &net.UDPAddr{IP: target.IP, Zone: target.Zone})
+	if err == nil {
+		_ = socket.Close()
+	}
+	return !errors.Is(err, syscall.EADDRNOTAVAIL)
 }

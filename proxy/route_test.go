@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/musterhq/muster/registry"
@@ -140,6 +141,15 @@ func TestWhichAddressesReachAListener(t *testing.T) {
 	for pair, want := range tests {
 		if target, listener, _ := strings.Cut(pair, " "); reaches(parse(target), parse(listener)) != want {
 			t.Errorf("%s reaches %s: want %t", target, listener, want)
+		}
+	}
+}
+
+func TestOwnAddressIsRecognizedWithoutNetlink(t *testing.T) {
+	forbidden := func() ([]net.Addr, error) { return nil, syscall.EAFNOSUPPORT }
+	for ip, want := range map[string]bool{"127.0.0.1": true, "203.0.113.9": false} {
+		if got := mayBeLocal(&net.TCPAddr{IP: net.ParseIP(ip)}, forbidden); got != want {
+			t.Errorf("%s: got %t, want %t", ip, got, want)
 		}
 	}
 }
