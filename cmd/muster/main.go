@@ -23,6 +23,9 @@ import (
 )
 
 func main() {
+	process.Launch()
+	prepareForCrash()
+
 	// The table of the memory profile takes almost 1 MiB. --pprof-addr turns the profile on again.
 	runtime.MemProfileRate = 0
 

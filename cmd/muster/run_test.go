@@ -205,3 +205,26 @@ func TestRunDeregistersIfOneNodeDoesNotRespond(t *testing.T) {
 		t.Error("still registered")
 	}
 }
+
+func TestApplicationInheritsNoToken(t *testing.T) {
+	t.Setenv("MUSTER_TOKEN", "secret")
+	t.Setenv("MUSTER_OF_THE_APPLICATION", "kept")
+	run(t, serveInstances(t), "run job -- sh -c", "echo ${MUSTER_TOKEN-unset} $MUSTER_OF_THE_APPLICATION").
+		want(exitOK, "unset kept\n")
+}
+
+func TestHelpOfRunFitsOnTwoScreens(t *testing.T) {
+	const columns, rows = 120, 42
+	var help strings.Builder
+	root := newTree()
+	root.SetOut(&help)
+	root.SetArgs([]string{"run", "--help"})
+	must(t, root.Execute())
+	used := 0
+	for line := range strings.Lines(help.String()) {
+		used += max(1, (len(line)-1+columns-1)/columns)
+	}
+	if used < rows || used > 2*rows {
+		t.Errorf("the help takes %d rows of %d columns, want two screens of %d:\n%s", used, columns, rows, &help)
+	}
+}

@@ -1,44 +1,13 @@
 package sockets
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 
 	"golang.org/x/sys/unix"
-)
-
-// The messages of sock_diag(7). Ports and addresses are in network byte order, and all other
-// numbers in that of this machine.
-type (
-	diagSocketID struct { // struct inet_diag_sockid
-		LocalPort, RemotePort [2]byte
-		Local, Remote         [16]byte
-		Interface             uint32
-		Cookie                [2]uint32
-	}
-	diagRequest struct { // struct inet_diag_req_v2
-		Header                          unix.NlMsghdr
-		Family, Protocol, Extensions, _ uint8
-		States                          uint32
-		ID                              diagSocketID
-	}
-	diagResponse struct { // struct inet_diag_msg
-		Family, State, Timer, Retransmits uint8
-		ID                                diagSocketID
-		Expires, ReadQueue, WriteQueue    uint32
-		UID, Inode                        uint32
-	}
-)
-
-// These wildcards make a [diagRequest] match by the addresses alone.
-const (
-	allStates = ^uint32(0)
-	noCookie  = ^uint32(0) // INET_DIAG_NOCOOKIE
 )
 
 // timeWaitTimer is the [diagResponse.Timer] of the small record that replaces a closed socket once
@@ -118,63 +87,4 @@ func wasReset(conn *net.TCPConn) bool {
 	var peerErr error
 	err = raw.Control(func(fd uintptr) { _, peerErr = unix.Getpeername(int(fd)) })
 	return err != nil || peerErr != nil
-}
-
-// findTCPSocket asks the kernel for the socket with two addresses. The error is [unix.ENOENT] if
-// there is none.
-func findTCPSocket(local, remote netip.AddrPort) (found diagResponse, err error) {
-	request := diagRequest{
-		Header:   unix.NlMsghdr{Type: unix.SOCK_DIAG_BY_FAMILY, Flags: unix.NLM_F_REQUEST},
-		Family:   unix.AF_INET6,
-		Protocol: unix.IPPROTO_TCP,
-		States:   allStates,
-		ID:       diagSocketID{Cookie: [2]uint32{noCookie, noCookie}},
-	}
-	request.Header.Len = uint32(binary.Size(request))
-	if local.Addr().Unmap().Is4() {
-		request.Family = unix.AF_INET
-	}
-	binary.BigEndian.PutUint16(request.ID.LocalPort[:], local.Port())
-	binary.BigEndian.PutUint16(request.ID.RemotePort[:], remote.Port())
-	copy(request.ID.Local[:], local.Addr().Unmap().AsSlice())
-	copy(request.ID.Remote[:], remote.Addr().Unmap().AsSlice())
-
-	message, err := binary.Append(nil, binary.NativeEndian, request)
-	if err != nil {
-		return found, err
-	}
-	payload, err := askKernel(message)
-	if err != nil {
-		return found, fmt.Errorf("sock_diag: %w", err)
-	}
-	_, err = binary.Decode(payload, binary.NativeEndian, &found)
-	return found, err
-}
-
-// askKernel sends a request to sock_diag(7), and returns the payload of its single response. It
-// does not block, because the kernel has queued the response when the request is sent.
-func askKernel(request []byte) (payload []byte, err error) {
-	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, unix.NETLINK_SOCK_DIAG)
-	if err != nil {
-		return nil, os.NewSyscallError("socket", err)
-	}
-	defer func() { _ = unix.Close(fd) }()
-	if _, err := unix.Write(fd, request); err != nil {
-		return nil, os.NewSyscallError("write", err)
-	}
-	response := make([]byte, 512)
-	n, err := unix.Read(fd, response)
-	if err != nil {
-		return nil, os.NewSyscallError("read", err)
-	}
-
-	var header unix.NlMsghdr
-	headerLength, err := binary.Decode(response[:n], binary.NativeEndian, &header)
-	if err != nil {
-		return nil, err
-	}
-	if header.Type == unix.NLMSG_ERROR { // The payload begins with a negated errno.
-		return nil, unix.Errno(-int32(binary.NativeEndian.Uint32(response[headerLength:])))
-	}
-	return response[headerLength:n], nil
 }

@@ -18,3 +18,5 @@ func HoldCloses(*net.TCPListener) error { return errors.ErrUnsupported }
 
 // ReleaseClose does nothing.
 func ReleaseClose(*net.TCPConn) error { return nil }
+
+func dumpListening(func(Socket, int)) error { return errors.ErrUnsupported }

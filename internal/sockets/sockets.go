@@ -8,7 +8,9 @@ import (
 	"bufio"
 	"encoding/binary"
 	"encoding/hex"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net/netip"
 	"os"
 	"slices"
@@ -28,29 +30,71 @@ type Socket struct {
 	inode   uint64
 }
 
-// Listening returns all listening TCP sockets and unconnected UDP sockets.
-func Listening() []Socket {
-	return slices.Concat(
-		readTable("tcp", "/proc/net/tcp"),
-		readTable("tcp", "/proc/net/tcp6"),
-		readTable("udp", "/proc/net/udp"),
-		readTable("udp", "/proc/net/udp6"),
-	)
+// Listening returns all listening TCP sockets and unconnected UDP sockets. It always fails on other
+// systems than Linux.
+func Listening() (listening []Socket, err error) {
+	err = forEachListening(func(s Socket, _ int) { listening = append(listening, s) })
+	return listening, err
 }
 
-// ListeningAt returns the sockets that listen at a port.
-func ListeningAt(port int) []Socket {
-	return slices.DeleteFunc(Listening(), func(s Socket) bool { return int(s.Local.Port()) != port })
+// ListeningAt is like [Listening], but returns only the sockets at a port.
+func ListeningAt(port int) ([]Socket, error) {
+	all, err := Listening()
+	return slices.DeleteFunc(all, func(s Socket) bool { return int(s.Local.Port()) != port }), err
+}
+
+// Unaccepted returns how many TCP connections to a port are waiting for a process to accept them.
+// Errors are as for [Listening].
+func Unaccepted(port int) (connections int, err error) {
+	err = forEachListening(func(s Socket, queued int) {
+		if s.Network == "tcp" && int(s.Local.Port()) == port {
+			connections += queued
+		}
+	})
+	return connections, err
+}
+
+// tables is the directory with the kernel's tables of sockets. /proc/net has the same ones, but
+// systemd's ProcSubset=pid hides it.
+const tables = "/proc/self/net/"
+
+// forEachListening calls found for each listening socket, with the length of its receive queue.
+//
+// A hardened unit may lack either source. RestrictAddressFamilies can forbid netlink, and on recent
+// kernels, ProcSubset=pid hides all tables if /proc was mounted without CAP_NET_ADMIN.
+func forEachListening(found func(s Socket, queued int)) error {
+	_, hidden := os.Stat(tables + "tcp")
+	if hidden == nil {
+		return readTables(found)
+	}
+	if err := dumpListening(found); err != nil {
+		return fmt.Errorf("%w, and %w", hidden, err)
+	}
+	return nil
+}
+
+// readTables is [forEachListening] with /proc.
+func readTables(found func(s Socket, queued int)) error {
+	for _, network := range []string{"tcp", "udp"} {
+		if err := readTable(network, tables+network, found); err != nil {
+			return err
+		}
+		// A kernel without IPv6 has no table for it.
+		if err := readTable(network, tables+network+"6", found); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
 }
 
 // readTable reads a file in the format of the kernel's Documentation/networking/proc_net_tcp.rst.
 // For TCP, the listening sockets come first. Package procfs would also parse all connections, which
 // takes hundreds of milliseconds on a busy machine.
-func readTable(network, path string) (listening []Socket) {
-	const localColumn, peerColumn, inodeColumn = 1, 2, 9
+func readTable(network, path string, found func(s Socket, queued int)) error {
+	const localColumn, peerColumn, queuesColumn, inodeColumn = 1, 2, 4, 9
 	file, err := os.Open(path)
 	if err != nil {
-		return nil
+		return err
 	}
 	defer func() { _ = file.Close() }()
 
@@ -61,13 +105,14 @@ func readTable(network, path string) (listening []Socket) {
 		isListening := len(columns) > inodeColumn && parseAddress(columns[peerColumn]).Port() == 0
 		if isListening {
 			inode, _ := strconv.ParseUint(columns[inodeColumn], 10, 64)
-			local := parseAddress(columns[localColumn])
-			listening = append(listening, Socket{Network: network, Local: local, inode: inode})
+			_, receiveQueue, _ := strings.Cut(columns[queuesColumn], ":")
+			queued, _ := strconv.ParseInt(receiveQueue, 16, 32)
+			found(Socket{Network: network, Local: parseAddress(columns[localColumn]), inode: inode}, int(queued))
 		} else if network == "tcp" {
 			break // Only connections follow.
 		}
 	}
-	return listening
+	return lines.Err()
 }
 
 // parseAddress parses an address such as 0100007F:1F90. Each 32 bits of the IP address are in the

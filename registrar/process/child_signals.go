@@ -13,6 +13,7 @@ import (
 
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/proctree"
+	"github.com/musterhq/muster/registrar/process/systemd"
 )
 
 type childProcess struct {
@@ -22,8 +23,9 @@ type childProcess struct {
 	killOrphans func() // see [killOnExit]; nil if the system can't do that
 }
 
+// forwardedSignals include SIGABRT, with which systemd's watchdog asks for a core dump.
 var forwardedSignals = []os.Signal{
-	syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT,
+	syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT, syscall.SIGABRT,
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGCONT, syscall.SIGWINCH,
 }
 
@@ -35,6 +37,15 @@ var forwardedSignals = []os.Signal{
 // this process, as in a container or under systemd.
 func startChild(ctx context.Context, command *exec.Cmd) (*childProcess, error) {
 	c := &childProcess{command: command, signals: make(chan os.Signal, 16)}
+	if err := systemd.HandOver(command); err != nil {
+		return nil, &StartError{err}
+	}
+	defer func() {
+		for _, socket := range command.ExtraFiles {
+			_ = socket.Close() // Otherwise it would stay open when the application closes it.
+		}
+	}()
+
 	// Signals that are ignored here, for example by nohup, must stay ignored: the child inherits
 	// that only if nothing here listens for them.
 	notIgnored := slices.DeleteFunc(slices.Clone(forwardedSignals), signal.Ignored)
@@ -42,6 +53,7 @@ func startChild(ctx context.Context, command *exec.Cmd) (*childProcess, error) {
 
 	inTerminal := hasTerminal()
 	if inTerminal {
+		c.witness.environment = command.Env
 		c.witness.start(ctx)
 	}
 	leadsGroup := canKillOrphans && !inTerminal
@@ -81,8 +93,12 @@ const terminateTimeout = 5 * time.Second
 // terminate stops the child without a drain, and also its descendants, because a wrapper such as
 // npm may not forward the signal. It works only on Linux. ctx must end when the child has exited.
 func (c *childProcess) terminate(ctx context.Context) {
-	for _, p := range proctree.Of(c.command.Process.Pid) {
+	tree := proctree.Of(c.command.Process.Pid)
+	for _, p := range tree {
 		_ = syscall.Kill(p.PID, syscall.SIGTERM)
+	}
+	if len(tree) == 0 { // The child is hidden in /proc.
+		_ = c.command.Process.Signal(syscall.SIGTERM)
 	}
 	if concurrent.Sleep(ctx, terminateTimeout) {
 		_ = c.command.Process.Kill()
@@ -99,25 +115,46 @@ func (c *childProcess) hasReceived(ctx context.Context, s os.Signal) bool {
 	return err == nil && group == syscall.Getpgrp()
 }
 
-// wait passes on signals until the child exits. Before it passes on the first SIGTERM or SIGINT, it
-// calls beforeStop, with a context that ends when the child exits. It returns an [ExitError] if the
-// status is not 0.
-func (c *childProcess) wait(ctx context.Context, beforeStop func(childRuns context.Context)) error {
+// stopHandler is told about the signals that ask the child to stop. Its functions are called one at a
+// time.
+type stopHandler struct {
+	signal StopSignal
+
+	// beforeStop is called before such a signal is passed on. Its context ends when the child exits.
+	beforeStop func(childRuns context.Context)
+
+	// afterQuit is called after beforeStop if the child may keep running. That is so for SIGQUIT, which
+	// stops nginx and PHP-FPM gracefully, but only makes Java print its threads.
+	afterQuit func()
+}
+
+// forwardSignals returns when c.signals is closed.
+func (c *childProcess) forwardSignals(childRuns context.Context, h stopHandler) {
+	isStopping := false
+	for s := range c.signals {
+		childHasIt := c.hasReceived(childRuns, s)
+		stops := h.signal.stops(s)
+		mayStop := s == syscall.SIGQUIT && !childHasIt
+		needsDrain := !isStopping && (stops || mayStop)
+		if needsDrain {
+			h.beforeStop(childRuns)
+			isStopping = stops
+		}
+		if !childHasIt {
+			_ = c.command.Process.Signal(s) // fails if the child has exited
+		}
+		if needsDrain && !stops {
+			h.afterQuit()
+		}
+	}
+}
+
+// wait passes on signals until the child exits. It returns an [ExitError] if the status is not 0.
+func (c *childProcess) wait(ctx context.Context, h stopHandler) error {
 	defer c.release()
 	childRuns, markExited := context.WithCancel(ctx)
-	prepareStop := sync.OnceFunc(func() { beforeStop(childRuns) })
 	var passingOn sync.WaitGroup
-	passingOn.Go(func() {
-		for s := range c.signals {
-			childHasIt := c.hasReceived(ctx, s)
-			if s == syscall.SIGTERM || s == syscall.SIGINT {
-				prepareStop()
-			}
-			if !childHasIt {
-				_ = c.command.Process.Signal(s) // fails if the child has exited
-			}
-		}
-	})
+	passingOn.Go(func() { c.forwardSignals(childRuns, h) })
 
 	status, err := waitForChild(ctx, c.command.Process.Pid)
 	_ = c.command.Wait() // The process is gone, so this only releases its resources.

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -69,6 +70,16 @@ func (e *StartError) Status() int {
 		return statusNotFound
 	}
 	return statusNotExecutable
+}
+
+// Launch must be called first in main. It does not return in a process that [Run] has started in order
+// to execute the application; see [systemd.HandOver].
+func Launch() {
+	if err := systemd.Launch(); err != nil {
+		failed := &StartError{err}
+		fmt.Fprintln(os.Stderr, "muster:", failed)
+		os.Exit(failed.Status())
+	}
 }
 
 // existsInPath reports whether a directory in PATH has a file with the name. Unlike

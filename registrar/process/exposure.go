@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"runtime"
 	"slices"
 	"strings"
 
@@ -14,7 +13,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// ErrExposed means that callers can reach the application without passing its forwarder.
+// ErrExposed means that callers can reach the application without passing its forwarder, or that
+// this can't be ruled out.
 var ErrExposed = errors.New("callers can bypass mTLS and the access rules")
 
 // ExposureCheck finds out whether an application behind a forwarder also listens on the network,
@@ -22,25 +22,29 @@ var ErrExposed = errors.New("callers can bypass mTLS and the access rules")
 type ExposureCheck struct {
 	Application netip.AddrPort // the loopback address to which the forwarder connects
 	Forwarder   netip.AddrPort // the address of the instance, if the user has set an IP address
-	IsChild     bool           // the application is a descendant of this process
-	WatchPort   bool           // see [Config.WatchPort]
 }
 
-// Run returns an [ErrExposed] if the application listens on the network. As long as the forwarder
-// admits plaintext callers anyway, it only records the exposure in the instance's metadata.
+// Run returns an [ErrExposed] if the application listens on the network, or if the sockets are
+// hidden from this process. As long as the forwarder admits plaintext callers anyway, it only
+// records an exposure in the instance's metadata. It checks nothing on other systems than Linux.
 func (c ExposureCheck) Run(i *registry.Instance, admitsPlain bool) error {
-	listening := sockets.ListeningAt(int(c.Application.Port()))
-	// Without WatchPort, nothing else waits for the child to listen, and this check would pass
-	// before there is a socket to examine. Sockets are visible only on Linux.
-	isStarting := len(listening) == 0 && c.IsChild
-	if isStarting && !c.WatchPort && runtime.GOOS == "linux" {
+	listening, err := sockets.ListeningAt(int(c.Application.Port()))
+	switch {
+	case isHidden(err):
+		return fmt.Errorf("cannot check whether %w: %w; in a systemd unit, "+
+			"add AF_NETLINK to RestrictAddressFamilies, or remove ProcSubset", ErrExposed, err)
+	case err != nil:
+		return nil
+	}
+	listening = slices.DeleteFunc(listening, func(s sockets.Socket) bool {
+		return s.Network != "tcp" || s.Local == c.Forwarder
+	})
+	if len(listening) == 0 {
 		return fmt.Errorf("the application is not listening on %s", c.Application)
 	}
 
-	isHarmless := func(s sockets.Socket) bool { return s.Network != "tcp" || s.Local.Addr().IsLoopback() }
-	onNetwork := slices.DeleteFunc(listening, isHarmless)
-	own, _ := sockets.SplitOwn(onNetwork)
-	exposed := strings.Join(c.exposedAddresses(onNetwork, own), " and ")
+	own, _ := sockets.SplitOwn(listening)
+	exposed := strings.Join(c.exposedAddresses(listening, own), " and ")
 	if exposed == "" {
 		return nil
 	}
@@ -55,14 +59,17 @@ func (c ExposureCheck) Run(i *registry.Instance, admitsPlain bool) error {
 	return nil
 }
 
-// exposedAddresses returns which of the network sockets at its port belong to the application. own
-// has those that this process or a descendant holds.
-func (c ExposureCheck) exposedAddresses(onNetwork, own []sockets.Socket) (exposed []string) {
-	for _, s := range onNetwork {
+// exposedAddresses returns which of the sockets at the application's port are on the network and may
+// belong to the application. own has those that this process or a descendant is known to hold.
+func (c ExposureCheck) exposedAddresses(listening, own []sockets.Socket) (exposed []string) {
+	// The application's files are not visible if it is no descendant, has switched its user or has
+	// file capabilities. Then any of the sockets may be its own.
+	seesApplication := slices.ContainsFunc(own, func(s sockets.Socket) bool { return s.Local == c.Application })
+	for _, s := range listening {
 		// An unrelated program can use the same port on a specific address. A wildcard socket would
 		// conflict with the application's, so it must be the application's own.
-		isOtherProgram := c.IsChild && !s.Local.Addr().IsUnspecified() && !slices.Contains(own, s)
-		if s.Local != c.Forwarder && !isOtherProgram {
+		isOtherProgram := seesApplication && !s.Local.Addr().IsUnspecified() && !slices.Contains(own, s)
+		if !s.Local.Addr().IsLoopback() && !isOtherProgram {
 			exposed = append(exposed, s.Local.String())
 		}
 	}

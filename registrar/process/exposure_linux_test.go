@@ -14,7 +14,7 @@ import (
 
 func TestExposureOfRealSockets(t *testing.T) {
 	application := netip.MustParseAddrPort(testutil.FreeAddress(t))
-	check := ExposureCheck{Application: application, IsChild: true}
+	check := ExposureCheck{Application: application}
 	metadata := map[string]string{"version": "1"}
 	instance := registry.Instance{Metadata: metadata}
 	listen := func(address string) net.Listener {

@@ -9,7 +9,7 @@ import (
 )
 
 func TestExposedAddresses(t *testing.T) {
-	const wildcard, wildcard6, forwarder, other = "0.0.0.0:80", "[::]:80", "192.0.2.1:80", "192.0.2.2:80"
+	const wildcard, wildcard6, loopback, other = "0.0.0.0:80", "[::]:80", "127.0.0.1:80", "192.0.2.2:80"
 	at := func(addresses []string) (list []sockets.Socket) {
 		for _, address := range addresses {
 			list = append(list, sockets.Socket{Network: "tcp", Local: netip.MustParseAddrPort(address)})
@@ -17,19 +17,16 @@ func TestExposedAddresses(t *testing.T) {
 		return list
 	}
 	type list = []string
-	for name, test := range map[string]struct {
-		isChild              bool
-		onNetwork, own, want list
-	}{
-		"only the forwarder":          {true, list{forwarder}, list{forwarder}, nil},
-		"a wildcard of unknown owner": {true, list{wildcard}, nil, list{wildcard}},
-		"the child on one address":    {true, list{forwarder, other}, list{forwarder, other}, list{other}},
-		"another program":             {true, list{other}, nil, nil},
-		"any program without a child": {false, list{forwarder, other}, list{forwarder}, list{other}},
-		"workers with SO_REUSEPORT":   {true, list{wildcard6, wildcard, wildcard6}, nil, list{wildcard, wildcard6}},
+	for name, test := range map[string]struct{ listening, own, want list }{
+		"only loopback":               {list{loopback}, list{loopback}, nil},
+		"a wildcard of unknown owner": {list{wildcard}, nil, list{wildcard}},
+		"the child on one address":    {list{loopback, other}, list{loopback, other}, list{other}},
+		"another program":             {list{loopback, other}, list{loopback}, nil},
+		"the child is not visible":    {list{loopback, other}, nil, list{other}},
+		"workers with SO_REUSEPORT":   {list{wildcard6, wildcard, wildcard6}, nil, list{wildcard, wildcard6}},
 	} {
-		check := ExposureCheck{Forwarder: netip.MustParseAddrPort(forwarder), IsChild: test.isChild}
-		if got := check.exposedAddresses(at(test.onNetwork), at(test.own)); !slices.Equal(got, test.want) {
+		check := ExposureCheck{Application: netip.MustParseAddrPort(loopback)}
+		if got := check.exposedAddresses(at(test.listening), at(test.own)); !slices.Equal(got, test.want) {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
 	}

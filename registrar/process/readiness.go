@@ -14,7 +14,7 @@ import (
 // awaitReady waits until the registration is ready, and then tells the supervisor that startup is
 // complete. That is the signal for a rolling restart to stop the next instance.
 func (k *keeper) awaitReady(ctx context.Context) {
-	if k.Readiness.hasStarted() {
+	if k.Readiness.HasStarted() {
 		return // A process that was ready once is never held.
 	}
 	if k.Readiness.wasHeld() {
@@ -50,7 +50,7 @@ func (k *keeper) isRegistered() bool { return !k.registration.Status().LastHeart
 // that precedes the registration. Waiting out an outage would only make systemd kill an application
 // that its callers still have in their caches.
 func (k *keeper) markReadyOnOutage(ctx context.Context, err error) {
-	if ctx.Err() != nil || k.Readiness.hasStarted() || k.Readiness.wasHeld() { // An outage never ends a hold.
+	if ctx.Err() != nil || k.Readiness.HasStarted() || k.Readiness.wasHeld() { // An outage never ends a hold.
 		return
 	}
 	if !k.outage.Observe(err) {

@@ -136,7 +136,8 @@ func (r *ReadinessReporter) reportStarted() {
 	}
 }
 
-func (r *ReadinessReporter) hasStarted() bool {
+// HasStarted reports whether the start is complete.
+func (r *ReadinessReporter) HasStarted() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.isStarted
@@ -160,4 +161,11 @@ func (r *ReadinessReporter) reportStopping() {
 	defer r.mu.Unlock()
 	r.isStopping = true
 	r.setExtending(false)
+}
+
+// reportRunning undoes [ReadinessReporter.reportStopping].
+func (r *ReadinessReporter) reportRunning() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.isStopping = false
 }

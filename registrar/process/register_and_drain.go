@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os/exec"
 	"sync"
 	"time"
@@ -37,6 +38,10 @@ type Config struct {
 	Instance  registry.Instance
 	WatchPort bool // register only when the port accepts TCP connections, and report when it refuses them
 
+	// Application is where the application listens behind a forwarder, and otherwise the zero value.
+	Application netip.AddrPort
+
+	StopSignal    StopSignal    // only for [Run]
 	Drain         time.Duration // longest time that a stop waits for the drain
 	ShutdownDelay time.Duration // how long a stop waits after the drain
 
@@ -71,10 +76,10 @@ type Config struct {
 }
 
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits.
-// Before it passes on the first SIGTERM or SIGINT, it drains the instance. Once the child runs,
-// neither the end of ctx nor a failed registration stops it. If the child ends without being told
-// to, or can't be started, Run records its exit status in the history. On Linux, the child is
-// killed if this process dies.
+// Before it passes on a stop signal or SIGQUIT, it drains the instance. A child that still accepts
+// connections after SIGQUIT is registered again. Once the child runs, neither the end of ctx nor a
+// failed registration stops it. If the child ends without being told to, or can't be started, Run
+// records its exit status in the history. On Linux, the child is killed if this process dies.
 //
 // Run returns an [ExitError] if the child has failed, a [StartError] if it can't start the child,
 // an [ErrExposed] if it has terminated the child for that reason, and another error if it can't
@@ -88,18 +93,15 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 	}
 	ctx = context.WithoutCancel(ctx) // The child decides what happens after a signal.
 	k.abort = child.terminate
-	k.start(ctx)
+	k.inheritsSockets = len(command.ExtraFiles) > 0
+	k.stop = concurrent.Start(ctx, k.run)
 
-	stopRequested := false
-	childErr := child.wait(ctx, func(childRuns context.Context) {
-		stopRequested = true
-		k.drain(childRuns)
+	childErr := child.wait(ctx, stopHandler{
+		signal:     c.StopSignal,
+		beforeStop: k.drain,
+		afterQuit:  func() { k.stop = concurrent.Start(ctx, k.resume) },
 	})
-	var exit *registry.Exit
-	if !stopRequested {
-		exit = exitOf(childErr)
-	}
-	k.close(ctx, exit)
+	k.close(ctx, exitOf(childErr))
 	if k.exposure != nil {
 		return k.exposure
 	}
@@ -108,14 +110,20 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 
 // RunUnregistered is like [Run], but registers nothing. It calls onStarted when the child runs, and
 // then completes the start.
-func RunUnregistered(ctx context.Context, command *exec.Cmd, readiness *ReadinessReporter, onStarted func()) error {
+func RunUnregistered(
+	ctx context.Context, command *exec.Cmd, stop StopSignal, readiness *ReadinessReporter, onStarted func(),
+) error {
 	child, err := startChild(ctx, command)
 	if err != nil {
 		return err
 	}
 	onStarted()
 	readiness.reportStarted()
-	return child.wait(context.WithoutCancel(ctx), func(context.Context) { readiness.reportStopping() })
+	return child.wait(context.WithoutCancel(ctx), stopHandler{
+		signal:     stop,
+		beforeStop: func(context.Context) { readiness.reportStopping() },
+		afterQuit:  readiness.reportRunning,
+	})
 }
 
 // KeepRegistered is like [Run] for an application that something else has started.
@@ -124,7 +132,7 @@ func KeepRegistered(ctx context.Context, c Config) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	k := &keeper{Config: c, abort: func(context.Context) { cancel() }}
-	k.start(ctx)
+	k.stop = concurrent.Start(ctx, k.run)
 	ReapOrphans(ctx)
 	<-ctx.Done()
 
@@ -144,11 +152,13 @@ func KeepRegistered(ctx context.Context, c Config) error {
 //  5. Wait until the instance is healthy and not held by a rollout, and tell the supervisor
 //     (readiness.go).
 //
-// To shut down, call [keeper.drain] if the stop was requested, and then [keeper.close].
+// To shut down, call [keeper.drain] if the stop was requested, and then [keeper.close]. After a
+// drain, a new goroutine can run [keeper.resume].
 type keeper struct {
 	Config
-	hasChild bool   // false for [KeepRegistered]
-	stop     func() // cancels the goroutine, and waits for it
+	hasChild        bool   // false for [KeepRegistered]
+	inheritsSockets bool   // the child has got open sockets from systemd
+	stop            func() // cancels the goroutine, and waits for it
 
 	// abort makes [Run] or [KeepRegistered] return. The goroutine calls it with its own context,
 	// and it may block until that context ends.
@@ -158,12 +168,9 @@ type keeper struct {
 	outage       apiclient.OutageDetector
 	predecessor  *predecessor         // nil unless the instance was taken from an application that still listened
 	registration *client.Registration // nil until the instance may be registered
-	hasMoved     bool                 // an earlier registration has ended because the address changed
+	hasLeft      bool                 // [keeper.leave] has ended an earlier registration
+	isStopping   bool                 // the application was asked to stop, and has not resumed
 	exposure     error                // the [ErrExposed] for which the run was aborted
-}
-
-func (k *keeper) start(ctx context.Context) {
-	k.stop = concurrent.Start(ctx, k.run)
 }
 
 // run keeps the instance registered at the current address until ctx ends.
@@ -180,15 +187,32 @@ func (k *keeper) run(ctx context.Context) {
 			return
 		}
 		k.OnError(fmt.Errorf("local address changed from %s to %s", k.Instance.Address, next))
-		k.leaveAddress(ctx)
+		// This does not wait for the port at the new address, because the application may listen only
+		// at the old one.
+		k.leave(ctx)
 		k.Instance.Address = next
 	}
 }
 
-// leaveAddress deregisters the instance without waiting for the port at the new address, because
-// the application may listen only at the old one.
-func (k *keeper) leaveAddress(ctx context.Context) {
-	k.predecessor = nil // Its registration has the old address too, so it must not be restored.
+// quitGrace is how long an application gets to close its port after SIGQUIT.
+const quitGrace = time.Second
+
+// resume is like [keeper.run] for an application that may be stopping. It waits for evidence that
+// the application still serves. An open port is none: PHP-FPM keeps it until its last request ends.
+func (k *keeper) resume(ctx context.Context) {
+	for concurrent.Sleep(ctx, quitGrace) {
+		if !k.WatchPort || k.probeAccept(ctx) == nil {
+			k.isStopping = false
+			k.Readiness.reportRunning()
+			k.leave(ctx)
+			k.run(ctx)
+		}
+	}
+}
+
+// leave ends the registration, so that another one can follow.
+func (k *keeper) leave(ctx context.Context) {
+	k.predecessor = nil // Its registration may have an old address, so it must not be restored.
 	if k.registration == nil {
 		return
 	}
@@ -197,7 +221,7 @@ func (k *keeper) leaveAddress(ctx context.Context) {
 		return
 	}
 	k.registration = nil
-	k.hasMoved = true
+	k.hasLeft = true
 }
 
 // register registers the instance as soon as it can respond, and watches it until ctx ends.
@@ -239,9 +263,11 @@ func (k *keeper) awaitAddress(ctx context.Context) bool {
 // drain takes the application out of discovery, and waits until its callers know that. The end of
 // ctx only shortens the shutdown delay.
 func (k *keeper) drain(ctx context.Context) {
-	k.Readiness.reportStopping()
 	k.stop()
-	if k.registration == nil {
+	k.Readiness.reportStopping()
+	wasStopping := k.isStopping
+	k.isStopping = true
+	if k.registration == nil || wasStopping {
 		return
 	}
 	draining, cancel := context.WithTimeout(context.WithoutCancel(ctx), k.Drain)
@@ -253,10 +279,14 @@ func (k *keeper) drain(ctx context.Context) {
 	concurrent.Sleep(ctx, k.ShutdownDelay)
 }
 
-// close ends the registration, unless a drain has done that. exit is nil after a requested stop.
+// close ends the registration, unless a drain has done that. It records exit, which may be nil,
+// unless the application was asked to stop.
 func (k *keeper) close(ctx context.Context, exit *registry.Exit) {
-	k.Readiness.reportStopping()
 	k.stop()
+	k.Readiness.reportStopping()
+	if k.isStopping {
+		exit = nil
+	}
 	if k.exposure != nil && k.hasChild {
 		exit = &registry.Exit{Status: statusFailed} // The child's own status would only show the SIGTERM.
 	}
@@ -269,7 +299,7 @@ func (k *keeper) close(ctx context.Context, exit *registry.Exit) {
 	}
 	// A deregistration records the exit, unless the instance never reached the registry.
 	wasRegistered := k.registration != nil && k.registration.Status().Index > 0
-	if !wasRegistered && !k.hasMoved {
+	if !wasRegistered && !k.hasLeft {
 		k.reportFailedStart(ctx, exit)
 	}
 }

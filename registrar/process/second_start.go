@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"slices"
 	"time"
 
@@ -53,7 +54,8 @@ func (k *keeper) awaitTakeover(ctx context.Context) (option client.RegisterOptio
 // decideTakeover returns the option with which the instance may be registered now, or why it may
 // not. It also records the predecessor.
 func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, error) {
-	own, _ := sockets.SplitOwn(sockets.ListeningAt(k.Instance.Port))
+	listening, listErr := sockets.ListeningAt(k.Instance.Port)
+	own, _ := sockets.SplitOwn(listening)
 	holdsPort := len(own) > 0
 	stored, err := k.readInstance(ctx)
 	k.markReadyOnOutage(ctx, err)
@@ -85,11 +87,19 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 		return nil, fmt.Errorf("%s %s is already registered: %w; stop that process or choose another port",
 			stored.DisplayService(), stored.ID, ErrPortTaken)
 	}
+	if isHidden(listErr) && !listensItself {
+		return nil, fmt.Errorf("%s %s is already registered, and it is unknown whether that process still listens: %w",
+			stored.DisplayService(), stored.ID, listErr)
+	}
 	if len(others) > 0 && stored.RegistrationID != "" {
 		k.predecessor = &predecessor{instance: *stored, sockets: others}
 	}
 	return client.InBackground(), nil
 }
+
+// isHidden reports whether an error from package sockets means that this process may not see what
+// the system could show.
+func isHidden(err error) bool { return err != nil && runtime.GOOS == "linux" }
 
 // readInstance returns what the registry has under the ID of the instance, or nil if it has
 // nothing.
@@ -114,7 +124,8 @@ func (k *keeper) socketsOfOthers(ctx context.Context, i *registry.Instance) []so
 	if !isLocal && i.Address != k.Instance.Address {
 		return nil
 	}
-	_, others := sockets.SplitOwn(sockets.ListeningAt(i.Port))
+	listening, _ := sockets.ListeningAt(i.Port) // The caller has seen the same error.
+	_, others := sockets.SplitOwn(listening)
 	if !isLocal || net.ParseIP(i.Address) == nil {
 		return others // NAT or a host name may lead to any of them.
 	}
@@ -155,6 +166,6 @@ func (k *keeper) replaceOwn(ctx context.Context, replacement registry.Instance) 
 }
 
 func (p *predecessor) stillListens() bool {
-	now := sockets.ListeningAt(p.instance.Port)
+	now, _ := sockets.ListeningAt(p.instance.Port) // After an error, the predecessor registers by itself.
 	return slices.ContainsFunc(p.sockets, func(s sockets.Socket) bool { return slices.Contains(now, s) })
 }

@@ -23,6 +23,8 @@ const witnessScript = `ulimit -c 0; trap '' HUP TERM TSTP TTIN TTOU USR1 USR2; e
 // The zero value has no witness, and attributes every signal to kill. It is not safe for concurrent
 // use.
 type interruptWitness struct {
+	environment []string // that of the application, which can read it
+
 	command *exec.Cmd // nil if no witness runs
 	input   io.Writer
 	output  io.Reader
@@ -42,6 +44,7 @@ func hasTerminal() bool {
 func (w *interruptWitness) start(ctx context.Context) {
 	var err error
 	command := exec.CommandContext(context.WithoutCancel(ctx), "/bin/sh", "-c", witnessScript)
+	command.Env = w.environment
 	if w.input, err = command.StdinPipe(); err != nil {
 		return
 	}

@@ -1,8 +1,10 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"strconv"
 	"syscall"
@@ -29,11 +31,39 @@ func (k *keeper) awaitPort(ctx context.Context) bool {
 				return err
 			}
 		}
-		if !k.WatchPort {
+		switch {
+		case !k.WatchPort:
 			return nil
+		case k.inheritsSockets: // They are open before the application has started, and if it ignores them.
+			return k.probeAccept(ctx)
+		default:
+			return probePort(ctx, &k.Instance)
 		}
-		return probePort(ctx, &k.Instance)
 	})
+}
+
+// acceptInterval is how often [keeper.probeAccept] looks at the queue of a port.
+const acceptInterval = 20 * time.Millisecond
+
+// probeAccept is like [probePort], but also waits until the application has accepted the connection.
+// Where the queues of sockets are not visible, an open port is enough.
+func (k *keeper) probeAccept(ctx context.Context) error {
+	target := registry.Instance{Address: cmp.Or(k.Instance.Address, "localhost"), Port: k.Instance.Port}
+	if k.Application.IsValid() {
+		target = registry.Instance{Address: k.Application.Addr().String(), Port: int(k.Application.Port())}
+	}
+	if err := probePort(ctx, &target); err != nil {
+		return err
+	}
+	waiting, cancel := context.WithTimeout(ctx, portInterval)
+	defer cancel()
+	for concurrent.Sleep(waiting, acceptInterval) {
+		if connections, _ := sockets.Unaccepted(target.Port); connections == 0 {
+			// The queue also vanishes when the application closes the port.
+			return probePort(ctx, &target)
+		}
+	}
+	return fmt.Errorf("port %d is open, but the application is not accepting connections", target.Port)
 }
 
 // checkForwarder calls [Config.CheckForwarder], and aborts the run if the application is exposed.
@@ -54,7 +84,10 @@ func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
 	if k.CheckForwarder != nil {
 		return k.checkForwarder(ctx) == nil
 	}
-	if !k.WatchPort || len(sockets.ListeningAt(k.Instance.Port)) > 0 {
+	if k.WatchPort && k.inheritsSockets {
+		return k.probeAccept(ctx) == nil
+	}
+	if listening, _ := sockets.ListeningAt(k.Instance.Port); !k.WatchPort || len(listening) > 0 {
 		return true
 	}
 	return probePort(ctx, &registry.Instance{Address: "localhost", Port: k.Instance.Port}) == nil

@@ -15,6 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/musterhq/muster/test/testcluster"
 )
 
@@ -152,8 +154,11 @@ func readGoroutines(ctx context.Context, p *process) (int, error) {
 
 // readFiles counts open files and sockets.
 func readFiles(_ context.Context, p *process) (int, error) {
-	files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", p.pid.Load()))
-	return len(files), err
+	proc, err := procfs.NewProc(int(p.pid.Load()))
+	if err != nil {
+		return 0, err
+	}
+	return proc.FileDescriptorsLen() // Before Linux 6.2, this needs root, because Muster is not dumpable.
 }
 
 func readRaftLog(_ context.Context, p *process) (int, error) {

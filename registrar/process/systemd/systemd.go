@@ -1,14 +1,18 @@
 // Package systemd reports a process's readiness and status to systemd using the sd_notify protocol.
+// It also lets a child process use the notifications, the watchdog and the sockets of the unit.
 package systemd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"strings"
 	"sync"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -75,8 +79,9 @@ func ExtendTimeout(d time.Duration) string {
 	return fmt.Sprint("EXTEND_TIMEOUT_USEC=", d.Microseconds())
 }
 
-// Notify sends a message to the socket that systemd has named in NOTIFY_SOCKET.
-func Notify(socket, message string) error {
+// Notify sends a message to the socket that systemd has named in NOTIFY_SOCKET. It attaches copies of
+// the file descriptors.
+func Notify(socket, message string, descriptors ...int) error {
 	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: socket})
 	if err != nil {
 		return err
@@ -85,6 +90,18 @@ func Notify(socket, message string) error {
 	if err := conn.SetWriteDeadline(time.Now().Add(notifyTimeout)); err != nil {
 		return err
 	}
-	_, err = conn.Write([]byte(message))
+	if len(descriptors) == 0 {
+		_, err = conn.Write([]byte(message))
+		return err
+	}
+	// WriteMsgUnix refuses a datagram socket that is connected.
+	raw, _ := conn.SyscallConn() // It fails only for a nil connection.
+	timeoutErr := raw.Write(func(fd uintptr) (isDone bool) {
+		err = unix.Sendmsg(int(fd), []byte(message), unix.UnixRights(descriptors...), nil, 0)
+		return !errors.Is(err, unix.EAGAIN)
+	})
+	if timeoutErr != nil {
+		return timeoutErr
+	}
 	return err
 }

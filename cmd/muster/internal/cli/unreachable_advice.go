@@ -53,7 +53,8 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 
 // listeningAddresses returns where this machine listens for TCP.
 func listeningAddresses() (addresses []netip.AddrPort) {
-	for _, s := range sockets.Listening() {
+	listening, _ := sockets.Listening() // Without them, the advice is only less exact.
+	for _, s := range listening {
 		if s.Network == "tcp" {
 			addresses = append(addresses, s.Local)
 		}

@@ -88,11 +88,12 @@ func (a Address) Explain(err error) error {
 }
 
 // portOwner returns the name and pid of the process that uses the port of an address, or "another
-// process" if it is unknown. Only root can find the processes of other users.
+// process" if it is unknown. Only root can find the processes of other users, and those of Muster.
 func portOwner(address string) string {
 	_, port, _ := net.SplitHostPort(address)
 	number, _ := strconv.Atoi(port)
-	if name, pid, ok := sockets.Holder(sockets.ListeningAt(number)); ok {
+	listening, _ := sockets.ListeningAt(number)
+	if name, pid, ok := sockets.Holder(listening); ok {
 		return fmt.Sprintf("%s (pid %d)", name, pid)
 	}
 	return "another process"

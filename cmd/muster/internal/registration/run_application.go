@@ -5,11 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"os/exec"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -20,21 +17,15 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/cmd/muster/internal/ports"
 	"github.com/musterhq/muster/cmd/muster/internal/sidecar"
-	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
-	"github.com/musterhq/muster/proxy/proxyenv"
 	"github.com/musterhq/muster/registrar/process"
-	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
 
 // proxyShutdownTimeout is how long the proxy may take to pass on what the process has sent before
 // it exited.
 const proxyShutdownTimeout = 2 * time.Second
-
-// notifySocket is the environment variable that names systemd's socket for readiness messages.
-const notifySocket = "NOTIFY_SOCKET"
 
 // run starts the services that the application depends on (its identity, the forwarder and the
 // proxy), and then the application itself. They are stopped in reverse order. It returns when the
@@ -43,7 +34,8 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	// The child must inherit the original environment and output. So it is prepared before
 	// r.proxy.Open removes proxy variables, and before DetachOutput replaces the writers.
 	child := r.newChild(ctx, p)
-	readiness := newReadinessReporter(p)
+	readiness, stopRelay := connectSupervisor(p, child)
+	defer stopRelay()
 	if r.readyAddr != "" {
 		listener, err := ports.ListenTCP(ctx, r.readyAddr, "--ready-addr")
 		if err != nil {
@@ -105,7 +97,7 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 	}
 
 	if !r.registers() {
-		return runUnregistered(ctx, p, child, readiness)
+		return r.runUnregistered(ctx, p, child, readiness)
 	}
 	return r.runRegistered(ctx, p, sdk, child, readiness, describeProxy(config))
 }
@@ -128,36 +120,6 @@ func (r *runFlags) newSDK(p *cli.Program, tracers trace.TracerProvider, log *slo
 	r.proxy.CacheFile = config.CacheFile
 	apiclient.CommandOf(&config).PrintsRegistrationState = r.registers()
 	return p.Connection.SDKClient(config)
-}
-
-// newChild returns nil without a command. The child writes directly to the terminal or pipe.
-func (r *runFlags) newChild(ctx context.Context, p *cli.Program) *exec.Cmd {
-	if len(r.command) == 0 {
-		return nil
-	}
-	//nolint:gosec // the user's command
-	child := exec.CommandContext(context.WithoutCancel(ctx), r.command[0], r.command[1:]...)
-	child.Stdin = os.Stdin
-	child.Stdout = p.Stdout
-	child.Stderr = p.Stderr
-	child.Env = os.Environ()
-	// Applications such as PostgreSQL and Gunicorn would tell systemd that they are ready before
-	// they are in discovery. So the child inherits the socket only if it must feed the watchdog.
-	if p.Getenv("WATCHDOG_USEC") == "" {
-		isNotifySocket := func(variable string) bool { return strings.HasPrefix(variable, notifySocket+"=") }
-		child.Env = slices.DeleteFunc(child.Env, isNotifySocket)
-	}
-	return child
-}
-
-// variables returns what the child needs in its environment to find its ports, the proxy and its
-// certificate.
-func (r *runFlags) variables(config proxy.Config) []string {
-	variables := append(r.portVariables(), r.identity.Variables()...)
-	if r.withProxy {
-		variables = append(variables, proxyenv.ForApplication(config.HTTP.Addr())...)
-	}
-	return variables
 }
 
 // announce prints the consequences of the flags that might surprise the user: who can call the
@@ -194,8 +156,10 @@ func describeProxy(config proxy.Config) string {
 	return text.String()
 }
 
-func runUnregistered(ctx context.Context, p *cli.Program, child *exec.Cmd, readiness *process.ReadinessReporter) error {
-	return process.RunUnregistered(ctx, child, readiness, func() {
+func (r *runFlags) runUnregistered(
+	ctx context.Context, p *cli.Program, child *exec.Cmd, readiness *process.ReadinessReporter,
+) error {
+	return process.RunUnregistered(ctx, child, r.stopSignal, readiness, func() {
 		if err := p.Connection.CheckAccess(ctx); err != nil {
 			fmt.Fprintf(p.Stderr, "muster: %s\n", cli.ErrorMessage(err))
 		}
@@ -224,6 +188,8 @@ func (r *runFlags) runRegistered(
 		CacheFile:     r.proxy.CacheFile,
 		Instance:      r.instance,
 		WatchPort:     r.watchPort,
+		Application:   r.application,
+		StopSignal:    r.stopSignal,
 		Drain:         r.drain,
 		ShutdownDelay: r.shutdownDelay,
 		CheckAccess:   func() error { return p.Connection.CheckAccess(ctx, r.service) },
@@ -264,33 +230,9 @@ func (r *runFlags) announceRegistration(p *cli.Program, i registry.Instance, pro
 }
 
 // startTracing returns a nil provider unless there is a proxy and the environment asks for traces.
-// An invalid setting is only a warning, because the application reads the same variables and may
-// understand values that the proxy does not.
 func (r *runFlags) startTracing(ctx context.Context, log *slog.Logger) (_ trace.TracerProvider, stop func()) {
 	if !r.withProxy {
 		return nil, func() {}
 	}
-	tracing.LogErrors(log)
-	tracers, stop, err := tracing.Start(ctx, r.service)
-	if err != nil {
-		log.WarnContext(ctx, "failed to set up tracing for the proxy", "error", err)
-	}
-	return tracers, stop
-}
-
-// newReadinessReporter returns a reporter that logs to stderr, and notifies systemd if the unit
-// waits for that.
-func newReadinessReporter(p *cli.Program) *process.ReadinessReporter {
-	log := func(line string) { fmt.Fprintf(p.Stderr, "muster: %s\n", escape.Line(line)) }
-	socket := p.Getenv(notifySocket)
-	if socket == "" {
-		return &process.ReadinessReporter{Log: log}
-	}
-	var warnOnce sync.Once
-	notify := func(message string) {
-		if err := systemd.Notify(socket, message); err != nil {
-			warnOnce.Do(func() { log("failed to report startup status to systemd: " + err.Error()) })
-		}
-	}
-	return &process.ReadinessReporter{Notify: notify, Log: log}
+	return tracing.Start(ctx, log, r.service)
 }

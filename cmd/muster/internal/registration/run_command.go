@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/ports"
 	"github.com/musterhq/muster/cmd/muster/internal/sidecar"
 	"github.com/musterhq/muster/proxy"
+	"github.com/musterhq/muster/registrar/process"
 )
 
 // defaultRunDrain leaves the process most of the 10 s that container runtimes allow for a stop.
@@ -25,6 +26,7 @@ type runFlags struct {
 	watchPort     bool
 	drain         time.Duration
 	shutdownDelay time.Duration
+	stopSignal    process.StopSignal
 	readyAddr     string
 	withProxy     bool
 	proxy         sidecar.ProxyFlags
@@ -52,71 +54,19 @@ func Run(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "run SERVICE [flags] [-- COMMAND [ARGUMENT...]]",
 		Short: "Run an application and keep it registered",
-		Long: `Run an application and keep it registered for as long as it can serve traffic. The application runs
-even if no registry node is reachable.
+		Long: `Run an application and keep it in discovery while its port accepts connections. The application runs
+even if no node is reachable. Omit COMMAND for an application that is already running, and omit --port for a worker or
+job that only makes calls.
 
-To register an application that is already running, omit COMMAND. To run a worker or job that only makes outbound
-calls, omit --port. In that case, no instance is registered.
+Startup is complete when the instance is healthy and no rollout holds its version. That is reported to systemd with
+Type=notify, and to other supervisors at --ready-addr. Signals are forwarded, but before SIGTERM, SIGINT and SIGQUIT,
+the instance is deregistered and its callers get time to notice. The exit status is that of the application.
 
-The instance is registered once its port accepts TCP connections, and is marked unhealthy while the port refuses
-them. If the application has no TCP port, use --watch-port=false. If another process has already registered the same
-instance, 'muster run' takes over the registration only after the application starts listening.
-
-Startup is complete when the instance is healthy. If the registry is down, startup is complete when the application's
-port opens. If automatic rollouts are enabled, startup also waits for the version to be accepted, so a bad version
-halts the deployment. See 'muster rollout enable --help'.
-
-Under systemd with Type=notify, 'systemctl restart' waits for startup to complete. For other supervisors, set
---ready-addr and point an HTTP readiness probe at that address. The endpoint returns 503 during startup, and then 200
-for as long as the application's port is open. Do not use the endpoint for other probes: a TCP probe always passes,
-and a liveness probe would kill a canary that is waiting to be accepted.
-
-Signals are forwarded to the application. Before forwarding SIGTERM or SIGINT, 'muster run' deregisters the instance
-and waits for clients to acknowledge the change. --drain limits this wait. Some callers, such as Traefik and DNS
-clients, cannot acknowledge changes; use --shutdown-delay to give them extra time. On Linux, the application never
-outlives 'muster run'.
-
-'muster run' exits with the same status or signal as the application. The status is 127 if COMMAND is not found and
-126 if it cannot be executed. If a registered application exits unexpectedly (without receiving SIGTERM or SIGINT),
-run 'muster why' to see how it exited.
-
-When it runs as PID 1 in a container, 'muster run' also reaps orphaned processes. PID 1 cannot terminate itself with a
-signal, so if a signal kills the application, 'muster run' exits with 128 plus the signal number.
-
-With --proxy, the application can call other services by name, as in http://payments/charge. A proxy runs
-until the application exits; see 'muster proxy --help'. In the application's environment, 'muster run' sets http_proxy
-and HTTP_PROXY, and adds localhost to no_proxy and NO_PROXY. For Java, it extends JAVA_TOOL_OPTIONS. For Node.js, it
-sets NODE_USE_ENV_PROXY unless https_proxy is set. Calls to hosts that are not services still go through the proxy that
-these variables named before.
-
-With --identity, 'muster run' obtains a certificate for the service, and the proxy uses mTLS for outbound calls. If
-the cluster refuses to issue the certificate, the application is not started. On Linux, only root and the user
-running the application can connect to a proxy that has an identity.
-
-With --identity-dir, the certificate files are written to that directory before the application starts. If the
-application uses them to terminate mTLS itself, add --mtls.
-
-With --forward, 'muster run' listens on --port in place of the application. It accepts only mTLS, applies the access
-rules enabled by 'muster enforce', and forwards each connection to the application. It stops probing the application's
-port once the port is open, and starts again if the application refuses a connection.
-
-On Linux, --forward adds two safeguards. First, forwarded connections use the machine's network address as their
-source, because many applications trust connections from 127.0.0.1. Second, startup fails if the application also
-listens on a non-loopback address, because callers could use that address to bypass mTLS. With --allow-plain,
-'muster run' prints a warning instead, unless access rules are enforced.
-
-Use port 0 to run several versions on one machine with the same flags. If the port in --port or --forward is 0,
-'muster run' picks a free port between 20000 and 29999, and the application must listen on the port given in $PORT. On
-Linux, a restarted version registers the same port as before if that port is still free.
-
-Port 0 also works for outbound connections. With --proxy-tcp 0=postgres, the application must connect to 127.0.0.1 on
-the port given in $POSTGRES_PORT.`,
+With --proxy, the application can call other services by name, as in http://payments/charge. With --forward, it accepts
+mTLS without a change to its code. The manual has the details, in docs/reference/run.md.`,
 		Example: `  muster run web --port 8000 -- python3 -m http.server 8000
-  muster run payments --port 8080 --ttl 5s --tag v2 -- ./payments --listen :8080
   muster run shop --port 8000 --proxy-tcp 5432=postgres -- node shop.js
-  muster run shop --port 8000 --forward 127.0.0.1:8001 --proxy -- node shop.js
-  muster run shop --port 0 --forward 127.0.0.1:0 --proxy-tcp 0=postgres --meta version=2.4 -- node shop.js
-  muster run shop --identity --proxy-tcp 5432=postgres -- ./migrate
+  muster run shop --port 0 --forward 127.0.0.1:0 --proxy --meta version=2.4 -- node shop.js
   muster run postgres --port 15432 --forward 127.0.0.1:5432`,
 		Args: checkRunArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -153,31 +103,31 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	r.registrationFlags.addTo(settings)
 	r.ttl = client.DefaultTTL
 	settings.Lookup("ttl").DefValue = client.DefaultTTL.String()
-	settings.Lookup("ttl").Usage = "lease TTL; the instance becomes unhealthy after this long without a heartbeat"
+	settings.Lookup("ttl").Usage = "time without a heartbeat until the instance is unhealthy"
 	settings.Lookup("deregister-after").Usage = "deregister the instance this long after its lease expires " +
 		"(default 72h)"
-	settings.Lookup("port").Usage = "port that clients connect to (0 picks a free port); " +
-		"omit this flag to run the application without registering it"
+	settings.Lookup("port").Usage = "port that clients connect to; 0 picks a free port, and passes it in $PORT"
 	settings.Lookup("zone").Usage = "zone that the instance runs in; the proxy prefers instances in this zone"
 	settings.BoolVar(&r.watchPort, "watch-port", true,
-		"keep the instance in discovery only while its port accepts TCP connections")
+		"stay in discovery only while the port accepts TCP connections")
 	settings.DurationVar(&r.drain, "drain", defaultRunDrain,
-		"maximum time to wait for deregistration before forwarding SIGTERM or SIGINT")
+		"time limit for the deregistration before a stop signal")
 	settings.DurationVar(&r.shutdownDelay, "shutdown-delay", 0,
-		"extra delay between deregistering the instance and signaling the application, "+
-			"so that callers such as Traefik and DNS clients can notice the deregistration")
+		"extra delay before a stop signal, for callers such as Traefik and DNS clients")
 	cli.AllowZero(settings, "shutdown-delay")
+	settings.Var(&r.stopSignal, "stop-signal",
+		"another signal that needs a drain before it is forwarded, such as SIGWINCH")
 	settings.StringVar(&r.readyAddr, "ready-addr", "",
-		"listen `address` for HTTP readiness probes from Kubernetes, Nomad or Compose, such as :7390 (default none)")
+		"listen `address` for HTTP readiness probes, such as :7390 (default none)")
 	settings.BoolVar(&r.withProxy, "proxy", false,
-		"run a proxy for the application's calls to other services; implied by --proxy-tcp")
+		"run a proxy for the application's calls; implied by --proxy-tcp")
 	r.proxy.ChosenPorts = map[string]int{}
 	r.proxy.AddTo(settings, "proxy-", "127.0.0.1:0")
 	settings.BoolVar(&r.withIdentity, "identity", false, "obtain an mTLS certificate for the service")
 	settings.StringVar(&r.forward, "forward", "",
-		"terminate mTLS on --port and forward connections to this loopback `address`; implies --identity")
+		"terminate mTLS on --port for this loopback `address`; implies --identity")
 	settings.BoolVar(&r.allowPlain, "allow-plain", false,
-		"accept plaintext connections as well as mTLS until access rules are enforced; requires --forward")
+		"with --forward, also accept plaintext until access rules are enforced")
 	r.identity.AddTo(settings)
 }
 
@@ -212,6 +162,9 @@ func (r *runFlags) complete(flags *pflag.FlagSet) (err error) {
 	}
 	if r.shutdownDelay < 0 {
 		return cli.Usagef("--shutdown-delay must not be negative")
+	}
+	if r.stopSignal != 0 && len(r.command) == 0 {
+		return cli.Usagef("--stop-signal requires a command after --")
 	}
 	if err := r.checkProxyFlags(flags); err != nil {
 		return err

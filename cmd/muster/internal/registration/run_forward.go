@@ -138,8 +138,6 @@ func (r *runFlags) exposureCheck() process.ExposureCheck {
 	return process.ExposureCheck{
 		Application: r.application,
 		Forwarder:   netip.AddrPortFrom(ip.Unmap(), uint16(r.instance.Port)),
-		IsChild:     len(r.command) > 0,
-		WatchPort:   r.watchPort,
 	}
 }
 

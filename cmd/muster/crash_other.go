@@ -1,0 +1,6 @@
+//go:build !linux
+
+package main
+
+// prepareForCrash does nothing, because only systemd needs it.
+func prepareForCrash() {}

@@ -1,0 +1,41 @@
+package process
+
+import (
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"testing"
+	"time"
+)
+
+// Slow: it waits for something that must not happen.
+func TestInheritedSocketCountsOnlyWhenTheApplicationAccepts(t *testing.T) {
+	f := newFixture(t)
+	port, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	must(t, err)
+	defer port.Close()
+	f.Instance.Port = port.Addr().(*net.TCPAddr).Port
+	f.WatchPort = true
+
+	inherited, err := os.Open(os.DevNull) // The test keeps the socket, so that it can accept.
+	must(t, err)
+	shell := exec.Command("sh")
+	shell.ExtraFiles = []*os.File{inherited}
+	input, err := shell.StdinPipe()
+	must(t, err)
+	result := make(chan error, 1)
+	go func() { result <- Run(t.Context(), shell, f.Config) }()
+
+	time.Sleep(portInterval / 2)
+	if all := f.server.Instances("web"); len(all) != 0 {
+		t.Errorf("got %+v, want no instance while nothing accepts", all)
+	}
+	go (&signaledShell{port: port}).accept()
+	f.awaitReady()
+	fmt.Fprintln(input, "exit")
+	must(t, <-result)
+	if inherited.Close() == nil {
+		t.Error("Run has kept its copy of the socket")
+	}
+}
