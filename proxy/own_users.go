@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/sockets"
 	"github.com/musterhq/muster/internal/proctree"
-	"github.com/musterhq/muster/internal/sockets"
 )
 
 // sharedProxyAdvice names the proxy that admits every local user.

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/musterhq/muster/internal/sockets"
+	"github.com/musterhq/muster/internal/client/sockets"
 )
 
 func TestOwnUserIsAdmittedAtARealSocket(t *testing.T) {

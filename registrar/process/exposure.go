@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/internal/sockets"
+	"github.com/musterhq/muster/internal/client/sockets"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/musterhq/muster/internal/sockets"
+	"github.com/musterhq/muster/internal/client/sockets"
 )
 
 func TestExposedAddresses(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/client/sockets"
 	"github.com/musterhq/muster/internal/ipaddr"
-	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/registry"
 )
 

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/client/sockets"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ipaddr"
-	"github.com/musterhq/muster/internal/sockets"
 	"github.com/musterhq/muster/registry"
 )
 

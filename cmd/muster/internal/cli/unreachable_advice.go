@@ -9,7 +9,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/musterhq/muster/api/apiclient"
-	"github.com/musterhq/muster/internal/sockets"
+	"github.com/musterhq/muster/internal/client/sockets"
 )
 
 // packagedConfigPath is the configuration file of the node in the deb and rpm packages.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
-	"github.com/musterhq/muster/internal/sockets"
+	"github.com/musterhq/muster/internal/client/sockets"
 )
 
 // Address is an address that this process will listen on.
