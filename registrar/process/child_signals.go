@@ -91,7 +91,7 @@ func (c *childProcess) release() {
 const terminateTimeout = 5 * time.Second
 
 // terminate stops the child without a drain, and also its descendants, because a wrapper such as
-// npm may not forward the signal. It works only on Linux. ctx must end when the child has exited.
+// npm may not forward the signal. ctx must end when the child has exited.
 func (c *childProcess) terminate(ctx context.Context) {
 	tree := proctree.Of(c.command.Process.Pid)
 	for _, p := range tree {
