@@ -168,29 +168,25 @@ func (l *lookup) addZone() {
 }
 
 // addService adds the records of the instances that a discovery returns, in a random order.
-// It returns false if there are none.
+// It reports whether the name exists. A resolver that gets NXDOMAIN for a name takes all names below
+// it to be missing too (RFC 8020).
 func (l *lookup) addService(hosts node.Hosts, all iter.Seq[*registry.Instance]) bool {
-	instances := make([]*registry.Instance, 0, 16)
-	for i := range all {
-		if !i.Discoverable() {
-			continue
-		}
-		if l.name.tag == "" || node.HasTags(i, l.name.tag) {
-			instances = append(instances, i)
-		}
+	instances, isParent := l.name.selectInstances(all)
+	if len(instances) == 0 {
+		return isParent
 	}
 	rand.Shuffle(len(instances), func(a, b int) { instances[a], instances[b] = instances[b], instances[a] })
 
 	if l.Qtype == dns.TypeSRV {
 		l.addSRV(hosts, instances)
-		return len(instances) > 0
+		return true
 	}
 	addresses := make([]string, 0, 16)
 	for _, i := range instances {
 		addresses = append(addresses, i.Address)
 	}
 	l.addAddresses(addresses...)
-	return len(instances) > 0
+	return true
 }
 
 // addAddresses adds one record for each distinct IP address of the type that the question asks for.

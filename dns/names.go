@@ -26,10 +26,10 @@ type name struct {
 	zone    string // such as "muster."
 	subject string // the name of the service or host, or the address
 	tag     string // the tag that the instances of a service must have; "" means all instances
+	port    string // the name of the port that they must have; "" means their default port
 }
 
 // parseName parses a name in the longest of the zones that contains it.
-// The label of the data center may stand before the zone.
 func parseName(text, datacenter string, zones []string) name {
 	zone := ""
 	for _, z := range zones {
@@ -43,10 +43,37 @@ func parseName(text, datacenter string, zones []string) name {
 
 	labels := dns.SplitDomainName(strings.ToLower(text))
 	labels = labels[:len(labels)-dns.CountLabel(zone)]
+	plain := labels
 	if last, rest := cutLast(labels); strings.EqualFold(last, datacenter) {
-		labels = rest
+		plain = rest
 	}
+	if n := parseLabels(plain, zone); n.kind != kindUnknown {
+		return n
+	}
+	return parseQualified(labels, datacenter, zone)
+}
 
+// parseQualified parses labels that end with "NAME.dc", "NAME.port" or both, in either order.
+func parseQualified(labels []string, datacenter, zone string) name {
+	values := map[string]string{} // by qualifier
+	for {
+		qualifier, rest := cutLast(labels)
+		isQualifier := qualifier == "dc" || qualifier == "port"
+		if !isQualifier || values[qualifier] != "" {
+			break
+		}
+		values[qualifier], labels = cutLast(rest)
+	}
+	if dc := values["dc"]; dc != "" && !strings.EqualFold(dc, datacenter) {
+		return name{kind: kindUnknown, zone: zone}
+	}
+	n := parseLabels(labels, zone)
+	n.port = values["port"]
+	return n
+}
+
+// parseLabels parses the labels that stand before the data center, the port and the zone.
+func parseLabels(labels []string, zone string) name {
 	n := name{kind: kindUnknown, zone: zone}
 	kind, before := cutLast(labels)
 	if startsWithUnderscore(kind) {

@@ -133,6 +133,44 @@ func TestNames(t *testing.T) {
 	}
 }
 
+func TestQualifiedNamesAndTheirParents(t *testing.T) {
+	f := newFixture(t)
+	f.register(registry.Instance{Service: "web", Address: "10.0.0.1", Port: 80, Tags: []string{"v1.2.RC"}})
+	f.register(registry.Instance{
+		Service: "web", ID: "web:10.0.0.2", Address: "10.0.0.2", Port: 80, Tags: []string{"blue"},
+		Consul: &registry.Consul{Host: "10.0.0.2", ID: "web", Details: `{"Ports":[{"Name":"Admin","Port":90}]}`},
+	})
+	const (
+		admin  = "NOERROR, 1 100 90 0a000002.addr.consul., 10.0.0.2"
+		noData = "NOERROR, SOA consul. 5"
+		noName = "NXDOMAIN, SOA consul. 5"
+	)
+	for query, want := range map[string]string{
+		"web.service.DC1.dc.consul. A":                   "NOERROR, 10.0.0.1, 10.0.0.2",
+		"n1.node.dc1.dc.consul. A":                       "NOERROR, 127.0.0.1",
+		"_web._tcp.service.admin.port.consul. SRV":       admin,
+		"_web._blue.admin.port.dc1.dc.consul. SRV":       admin,
+		"blue.web.service.dc1.dc.admin.port.consul. SRV": admin,
+		"web.service.admin.port.consul. A":               "NOERROR, 10.0.0.2",
+
+		"dc.consul. A":                    noData,
+		"dc1.dc.consul. A":                noData,
+		"port.dc1.dc.consul. A":           noData,
+		"admin.port.consul. A":            noData,
+		"service.admin.port.consul. A":    noData,
+		"rc.web.service.consul. A":        noData,
+		"2.rc.web.service.dc1.consul. A":  noData,
+		"c.web.service.consul. A":         noName,
+		"v1.web.service.consul. A":        noName,
+		"web.service.dc2.dc.consul. A":    noName,
+		"web.service.x.port.consul. SRV":  noName,
+		"web.service.x.peer.consul. A":    noName,
+		"service.dc1.dc.dc1.dc.consul. A": noName,
+	} {
+		f.want(query, want)
+	}
+}
+
 func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
 	f := newFixture(t)
 	propose := func(c fsm.Command) fsm.Result {
