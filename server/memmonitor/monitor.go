@@ -54,10 +54,10 @@ type Monitor struct {
 	low   atomic.Bool
 }
 
-// New sets the memory limit of the Go runtime. The limit depends on the limit of the cgroup, or
+// New sets the memory limit of the Go runtime. The limit depends on the limits of the cgroup, or
 // else on the memory of the machine. The environment variable GOMEMLIMIT takes precedence.
 func New(log *slog.Logger) *Monitor {
-	available := memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem)
+	available := belowMemoryHigh(os.DirFS("/"), memlimit.ApplyFallback(memlimit.FromCgroup, memlimit.FromSystem))
 	limit, err := memlimit.Set(memlimit.WithRatio(goShare), memlimit.WithProvider(available))
 	if err != nil {
 		log.Warn("failed to detect available memory", "error", err, "hint", "set GOMEMLIMIT")
