@@ -58,6 +58,9 @@ type Summary struct {
 
 	// AutoRollouts has the sorted services with automatic rollouts.
 	AutoRollouts []string `json:"auto_rollouts,omitempty"`
+
+	// MinVersion is the lowest command version that a node must support to load the instances.
+	MinVersion int `json:"-"`
 }
 
 // Checksum is a SHA-256.
@@ -80,7 +83,9 @@ func InspectWith(from io.Reader, wrap func(*store.Loader) store.RecordLoader) (S
 	sum := sha256.New()
 	counter := &countingWriter{to: sum}
 	loader := store.NewState().Loader()
-	loader.Registry.Visit = func(*registry.Instance) {} // The loader then validates the instances, and drops them.
+	minVersion := 1
+	// With a visitor, the loader validates the instances, and drops them.
+	loader.Registry.Visit = func(i *registry.Instance) { minVersion = max(minVersion, minVersionOf(i)) }
 	state, h, err := readSnapshot(io.TeeReader(from, counter), wrap(loader))
 	if err != nil {
 		return Summary{}, err
@@ -103,5 +108,6 @@ func InspectWith(from io.Reader, wrap func(*store.Loader) store.RecordLoader) (S
 		Bytes:        counter.bytes,
 		SHA256:       Checksum(sum.Sum(nil)),
 		AutoRollouts: autoRollouts,
+		MinVersion:   minVersion,
 	}, nil
 }

@@ -33,7 +33,7 @@ func TestInspect(t *testing.T) {
 			{Name: "service-00001", Index: 26, Instances: 10},
 			{Name: "service-00002", Index: 31, Instances: 5},
 		},
-		Bytes: int64(len(b)), SHA256: sha256.Sum256(b),
+		Bytes: int64(len(b)), SHA256: sha256.Sum256(b), MinVersion: 1,
 	}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Errorf("summary (-want +got):\n%s", diff)

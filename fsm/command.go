@@ -30,6 +30,8 @@ import (
 //     invalid versions as their baseline. [DecideRollout] can restore the cap and forget a canary,
 //     and has more reasons. A canary's share counts Consul's default weight as package weight says.
 //     Nodes refuse access rules that the caller may not set, and checks that they would never run.
+//     A check of Consul's API may have a timeout that exceeds its interval, and that API refuses
+//     unknown fields.
 const CommandVersion = 2
 
 // Command is a change of the state that the log carries: a [Write], a [PolicyChange], a

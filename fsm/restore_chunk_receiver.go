@@ -20,6 +20,8 @@ type restoreStep struct {
 	data   []byte // of a chunk; for a commit, the SHA-256 of the whole snapshot
 	by     codec.Client
 	tokens TokenChoice
+
+	minVersion int // see [RestoreOptions.MinVersion]; only the node that proposes the step knows it
 }
 
 type stepKind uint64
@@ -42,9 +44,8 @@ func (s *restoreStep) fields(c *codec.Coder) {
 
 func (restoreStep) Keys() []string { return nil }
 
-// MinVersion returns 1, because no later version has added to what a backup contains. A version
-// that does must return its number here for the backups that use the addition.
-func (restoreStep) MinVersion() int { return 1 }
+// MinVersion returns the version that the content of the backup needs.
+func (s restoreStep) MinVersion() int { return max(s.minVersion, 1) }
 
 // Idempotent returns false: a retried step has no effect, but it fails if another restore has
 // begun. [Restore] retries steps itself, so that it knows when the outcome is unknown.

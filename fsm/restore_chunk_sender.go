@@ -43,6 +43,9 @@ const (
 type RestoreOptions struct {
 	By     codec.Client // for the history
 	Tokens TokenChoice
+
+	// MinVersion is [Summary.MinVersion]. The restore fails if a node does not support it.
+	MinVersion int
 }
 
 // Restore replaces the state of all nodes with a snapshot, at the same index. Call [Inspect] first:
@@ -57,7 +60,7 @@ func Restore(ctx context.Context, propose Propose, o RestoreOptions, snapshot io
 		return propose.abort(ctx, id, err)
 	}
 
-	commit := restoreStep{id: id, kind: stepCommit, data: sum[:], by: o.By, tokens: o.Tokens}
+	commit := restoreStep{id: id, kind: stepCommit, data: sum[:], by: o.By, tokens: o.Tokens, minVersion: o.MinVersion}
 	result, unknown, err := propose.step(ctx, commit)
 	if err == nil {
 		return result, nil

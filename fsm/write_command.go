@@ -3,6 +3,7 @@ package fsm
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/fault"
@@ -35,7 +36,24 @@ type Write struct {
 func (w Write) Encode() []byte { return encodeCommand(kindWrite, w.payload()) }
 
 // MinVersion implements [Command].
-func (Write) MinVersion() int { return 1 }
+func (w Write) MinVersion() int {
+	version := 1
+	for _, op := range w.Operations {
+		if register, ok := op.(operation.Register); ok {
+			version = max(version, minVersionOf(&register.Instance))
+		}
+	}
+	return version
+}
+
+// minVersionOf returns the lowest command version in which an instance is valid. An older node
+// could not load a snapshot that contains the instance.
+func minVersionOf(i *registry.Instance) int {
+	if slices.ContainsFunc(i.Checks, func(c registry.Check) bool { return c.Timeout > c.Interval }) {
+		return 2
+	}
+	return 1
+}
 
 // Keys names the instances that the write changes. Two writes with a common key need different log
 // entries: they would have the same index, and a client could not tell the two versions of an

@@ -87,7 +87,7 @@ func (n *Node) Restore(
 		"by", caller.describe(), "snapshot_index", summary.Index, "snapshot_cluster", summary.ClusterID)
 	ctx, cancel := n.untilShutdown(ctx)
 	defer cancel()
-	options := fsm.RestoreOptions{By: caller.client(), Tokens: tokens}
+	options := fsm.RestoreOptions{By: caller.client(), Tokens: tokens, MinVersion: summary.MinVersion}
 	restored, err := fsm.Restore(ctx, n.propose, options, snapshot, summary.SHA256)
 
 	// A restore belongs in the audit log, because it can bring back revoked tokens.

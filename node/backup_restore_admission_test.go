@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/fsm"
@@ -71,5 +72,38 @@ func TestOneRestoreAtATime(t *testing.T) {
 	if _, err := n.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(nil)); errors.Is(err,
 		fault.ErrConflict) {
 		t.Errorf("a later restore returned %v, want no conflict", err)
+	}
+}
+
+// A node of version 0.1 would find the instance invalid, and so would not restore what the others do.
+func TestBackupWithALongCheckTimeoutIsRestoredOnlyAfterAnUpgrade(t *testing.T) {
+	from := newCluster(t).leader
+	i := registry.Instance{
+		Service: "web", Address: "10.0.0.1", Port: 80, Consul: &registry.Consul{Host: "10.0.0.1", ID: "web"},
+		Checks: []registry.Check{{
+			Type: registry.CheckTCP, Interval: registry.Duration(time.Second),
+			Timeout: registry.Duration(5 * time.Second), Consul: &registry.ConsulCheck{},
+		}},
+	}
+	err := from.Node.Edit(t.Context(), node.Caller{}, func(e *node.Edit) error { return e.Register(i, false) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	backup, err := from.Machine.Backup()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b bytes.Buffer
+	if _, err := backup.WriteTo(&b); err != nil {
+		t.Fatal(err)
+	}
+
+	for version, want := range map[int]error{1: fault.ErrNodeTooOld, 2: nil} {
+		to := newCluster(t)
+		to.SetCommandVersion(version)
+		_, err := to.leader.Node.Restore(t.Context(), node.Caller{}, fsm.NoTokenChoice, bytes.NewReader(b.Bytes()))
+		if !errors.Is(err, want) {
+			t.Errorf("command version %d: got %v, want %v", version, err, want)
+		}
 	}
 }

@@ -40,7 +40,7 @@ func (n *Node) admitChecks(ctx context.Context, ops ...operation.Operation) erro
 				}
 				isCurrent = true
 			}
-			if !n.hasCheck(i, c) && !n.hasVersion1Members() {
+			if !n.hasCheck(i, c) && !n.HasVersion1Members() {
 				err := invalid(fmt.Sprintf("checks[%d]", index), "check %q would never run: %v", c.Name, reason)
 				return operation.ErrorAt(position, ops, err)
 			}

@@ -58,12 +58,29 @@ func (n *Node) Edit(ctx context.Context, caller Caller, change func(*Edit) error
 		if err := change(e); err != nil {
 			return err
 		}
-		if err := n.commitEdit(ctx, caller, e); !isOutdated(err) {
+		err = n.commitEdit(ctx, caller, e)
+		if errors.Is(err, fault.ErrNodeTooOld) {
+			e.cutTimeouts()
+			err = n.commitEdit(ctx, caller, e)
+		}
+		if !isOutdated(err) {
 			return err
 		}
 	}
 	return fmt.Errorf("%w: gave up after %d conflicts with concurrent writes to the same instances; try again",
 		fault.ErrOverloaded, maxEditTries)
+}
+
+// cutTimeouts limits the timeout of each check to its interval, as command version 1 requires.
+func (e *Edit) cutTimeouts() {
+	for _, d := range e.drafts {
+		if d.next == nil {
+			continue
+		}
+		for n, c := range d.next.Checks {
+			d.next.Checks[n].Timeout = min(c.Timeout, c.Interval)
+		}
+	}
 }
 
 // readBeforeWrite is a linearizable read that waits about as long for an election as a write does.

@@ -99,7 +99,7 @@ func (n *Node) requireSameRules(ctx context.Context, caller Caller, c fsm.Policy
 		return err
 	}
 	stored := n.state().Policy(c.Policy.Service)
-	if sent.String() == stored.AccessRules().String() || n.hasVersion1Members() {
+	if sent.String() == stored.AccessRules().String() || n.HasVersion1Members() {
 		return nil
 	}
 	// The caller may have repeated rules that have changed since it read them. A failed
@@ -114,10 +114,10 @@ func (n *Node) requireSameRules(ctx context.Context, caller Caller, c fsm.Policy
 	return n.refuse(caller, refusal)
 }
 
-// hasVersion1Members reports whether an upgrade from Muster 0.1 is not complete. Until it is, a node
+// HasVersion1Members reports whether an upgrade from Muster 0.1 is not complete. Until it is, a node
 // refuses no request that 0.1 accepts, so that the result does not depend on which node a client
 // reaches. The state alone can't tell, because it changes its version only with the next write.
-func (n *Node) hasVersion1Members() bool {
+func (n *Node) HasVersion1Members() bool {
 	return n.machine.State().Commands < 2 && n.log.SupportedCommands() < 2
 }
 

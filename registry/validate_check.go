@@ -164,7 +164,11 @@ func (c *Check) validateProbe(prefix string) error {
 	return nil
 }
 
+// validateTimeout allows more for a check of Consul's API: a timeout that exceeds the interval.
 func (c *Check) validateTimeout(field string) error {
+	if c.Consul != nil {
+		return validateRange(field, c.Timeout, 1, Duration(MaxCheckTimeout))
+	}
 	if longest := min(c.Interval, Duration(MaxCheckTimeout)); c.Timeout <= 0 || c.Timeout > longest {
 		return invalid(field,
 			"must be positive and at most %v (the lesser of the check interval and %v), not %v",

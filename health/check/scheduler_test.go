@@ -367,3 +367,16 @@ func TestCheckThatTakesItsWholeIntervalRunsAgainAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestRunsThatOutlastTheIntervalDoNotOverlap(t *testing.T) {
+	testScheduler(t, SchedulerConfig{}, func(s *schedulerTest) {
+		s.respond("10.0.0.1", probe.Passed, 4*time.Second)
+		s.apply(register("10.0.0.1", func(i *registry.Instance) {
+			i.Checks[0].Interval = registry.Duration(time.Second)
+			i.Checks[0].Timeout = registry.Duration(5 * time.Second)
+		}))
+		if _, runs := s.after(42 * time.Second); len(runs) != 10 {
+			t.Errorf("got %d runs of 4 s in 42 s, want 10", len(runs))
+		}
+	})
+}

@@ -96,7 +96,11 @@ func countForbidden(confirmations []Confirmation) (n int) {
 func (c *Checker) askOthers(ctx context.Context, nodes []string, r *Run) []Confirmation {
 	target := r.Instance.target(&r.Check)
 	target.Port = cmp.Or(target.Port, r.Check.Port)
-	target.Check.Name = string(r.Check.Type) // The other node would refuse the long names of Consul's API.
+
+	// The other node validates the check as a native one. It would refuse the long names of
+	// Consul's API, and a timeout that exceeds the interval.
+	target.Check.Name = string(r.Check.Type)
+	target.Check.Interval = max(r.Check.Interval, r.Check.Timeout)
 
 	ctx, cancel := context.WithTimeout(ctx, time.Duration(r.Check.Timeout)+confirmDelay)
 	defer cancel()

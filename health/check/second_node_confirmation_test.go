@@ -1,6 +1,7 @@
 package check
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -157,5 +158,18 @@ func TestIsolatedNodeLearnsFromOthersWhichInstancesAreHealthy(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		c.expect(registry.Healthy, 66)
+	})
+}
+
+func TestCheckWhoseTimeoutExceedsItsIntervalIsConfirmed(t *testing.T) {
+	runCluster(t, 3, func(c *testCluster) {
+		slow := tcpCheck()
+		slow.Interval = registry.Duration(time.Second)
+		slow.Timeout = registry.Duration(5 * time.Second)
+		run := Run{Instance: Instance{Address: "10.0.0.1", Port: 80}}
+		run.Check = (&registry.Instance{Checks: []registry.Check{slow}}).Normalize().Checks[0]
+		if got := c.nodes["n1"].checker.askOthers(context.Background(), []string{"n2", "n3"}, &run); len(got) != 2 {
+			t.Errorf("got the confirmations %v, want two", got)
+		}
 	})
 }

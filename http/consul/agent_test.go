@@ -165,7 +165,7 @@ func TestChecksAreTranslated(t *testing.T) {
 			`"Status": "passing"`: {
 			Type: "http", Port: 443, Path: "/?a=b", Method: "GET", Headers: map[string]string{"A": "1, 2"}, TLS: true,
 			TLSSkipVerify: true,
-			Interval:      second, Timeout: second, Rise: 1, Fall: 1, Status: "healthy", DeregisterAfter: 3 * day,
+			Interval:      second, Timeout: 10 * second, Rise: 1, Fall: 1, Status: "healthy", DeregisterAfter: 3 * day,
 		},
 		`"GRPC": "Shop_Web_1:9/pay", "Interval": "1m", "failures_before_critical": 4, ` +
 			`"DeregisterCriticalServiceAfter": "1s"`: {
@@ -174,7 +174,7 @@ func TestChecksAreTranslated(t *testing.T) {
 			DeregisterAfter: 60 * second, Consul: &registry.ConsulCheck{ServerName: "Shop_Web_1"},
 		},
 		`"TCP": "10.0.0.1:9", "Interval": 2e9`: {
-			Type: "tcp", Port: 9, Interval: 2 * second, Timeout: 2 * second, Rise: 1, Fall: 1, Status: "unknown",
+			Type: "tcp", Port: 9, Interval: 2 * second, Timeout: 10 * second, Rise: 1, Fall: 1, Status: "unknown",
 			DeregisterAfter: 3 * day,
 			Consul:          &registry.ConsulCheck{Address: "10.0.0.1"},
 		},

@@ -25,6 +25,8 @@ type serviceRequest struct {
 	Weights              *weights
 	Namespace, Partition string
 	serviceDetails
+
+	AI ignored // Consul's Go client has this field since its version 1.35.
 }
 
 // instance returns the instance of a service on a host, without checks.
@@ -87,6 +89,7 @@ func registerService(c *call) (Response, error) {
 		Name   string
 		Check  checkRequest
 		Checks []checkRequest
+		Token  ignored
 	}
 	replace, err := c.flag("replace-existing-checks")
 	if err != nil {
@@ -197,7 +200,8 @@ func setServiceMaintenance(c *call) (Response, error) {
 func registerCheck(c *call) (Response, error) {
 	var r struct {
 		checkRequest
-		ID, ServiceID string
+		ID                          string
+		Token, Namespace, Partition ignored
 	}
 	if err := c.decode(&r); err != nil {
 		return Response{}, err

@@ -27,9 +27,13 @@ type catalogRequest struct {
 	Service        *struct {
 		serviceRequest
 		Service string
+
+		PeerName, CreateIndex, ModifyIndex ignored
 	}
 	Check  *catalogCheck
 	Checks []*catalogCheck
+
+	Token, PeerName, CreateIndex, ModifyIndex ignored
 }
 
 // scope says where a request applies.
@@ -40,6 +44,9 @@ type scope struct{ Datacenter, Namespace, Partition string }
 type catalogCheck struct {
 	Node, CheckID, Name, Status, Notes, Output, ServiceID string
 	checkDetails
+
+	ServiceName, ServiceTags, Interval, Timeout, ExposedPort ignored
+	Namespace, Partition, PeerName, CreateIndex, ModifyIndex ignored
 }
 
 // editCatalog changes the state, and responds as the catalog's endpoints do.
@@ -195,6 +202,7 @@ func deregisterFromCatalog(c *call) (Response, error) {
 	var r struct {
 		scope
 		Node, ServiceID, CheckID string
+		Address, Token, PeerName ignored
 	}
 	if err := c.decode(&r); err != nil {
 		return Response{}, err

@@ -41,6 +41,11 @@ type checkRequest struct {
 	// refused.
 	Args, ScriptArgs                                                      []string
 	Script, DockerContainerID, H2PING, OSService, AliasNode, AliasService string
+
+	Shell, H2PingUseTLS, FailuresBeforeWarning, OutputMaxSize, ProxyHTTP, ProxyGRPC ignored
+
+	// Consul ignores the ServiceID of a check that is part of a service's registration.
+	ServiceID string
 }
 
 // isEmpty reports whether the client has only sent a placeholder.
@@ -115,8 +120,7 @@ func (r *checkRequest) check(from *call, id string, i *registry.Instance, host n
 		c.Status = registry.Unknown
 	}
 	c.Interval = between(r.Interval, 0, minInterval, maxInterval)
-	maxTimeout := min(time.Duration(c.Interval), registry.MaxCheckTimeout)
-	c.Timeout = between(r.Timeout, defaultTimeout, 0, maxTimeout)
+	c.Timeout = between(r.Timeout, defaultTimeout, 0, registry.MaxCheckTimeout)
 	c.Rise = max(r.SuccessBeforePassing, 1)
 	c.Fall = max(r.FailuresBeforeCritical, 1)
 	return c, r.setTarget(from, &c, i, host)

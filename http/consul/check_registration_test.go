@@ -50,3 +50,19 @@ func TestNamesAreResolvedOnlyForCallersThatMayRegisterChecks(t *testing.T) {
 				`{"Name": "web", "Check": {"TCP": "10.0.0.2:80", "Interval": "1s"}}`)
 	}, secure())
 }
+
+func TestTimeoutMayExceedTheIntervalOnceAllNodesAreUpgraded(t *testing.T) {
+	const slowPage = `{"Name": "web", "Check": {"HTTP": "http://localhost:81", "Interval": "1s", "Timeout": "5s"}}`
+	withVersion(t, 1, func(c cluster) {
+		host := c.from("10.0.0.1")
+		host.register(slowPage)
+		host.put("agent/check/register", `{"Name": "disk", "TCP": "localhost:82", "Interval": "2s"}`)
+		host.wantValues("health/service/web", "Checks.Timeout", " 2s 1s")
+
+		c.log.SetCommandVersion(2)
+		host.register(slowPage)
+		host.wantValues("health/checks/web", "Timeout", "5s")
+		host.want(400, "timeout", "POST", "services/api/instances",
+			`{"address": "10.0.0.1", "port": 1, "checks": [{"type": "tcp", "interval": "1s", "timeout": "5s"}]}`)
+	})
+}

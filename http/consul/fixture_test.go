@@ -38,9 +38,15 @@ const balancer = "10.9.9.9"
 
 // withCluster runs a test in virtual time.
 func withCluster(t *testing.T, test func(c cluster), options ...func(*node.Config)) {
+	withVersion(t, fsm.CommandVersion, test, options...)
+}
+
+// withVersion is like withCluster, for a cluster with a member that supports no higher command version.
+func withVersion(t *testing.T, version int, test func(c cluster), options ...func(*node.Config)) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cluster{T: t, log: memlog.New("cluster"), logged: new(bytes.Buffer)}
 		defer c.log.Close()
+		c.log.SetCommandVersion(version)
 		for _, name := range []string{"n1", "n2", "n3"} {
 			m := c.log.Join(name, "", options...)
 			server, err := http.New(http.Config{

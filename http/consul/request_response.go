@@ -131,18 +131,6 @@ func (c *call) respond(v any) (Response, error) {
 	return jsonResponse(body), c.caller.Reserve(nil, len(body))
 }
 
-// decode decodes the body as leniently as Consul's clients need it. The names of fields may have
-// any case and underscores, and unknown fields are ignored.
-func (c *call) decode(v any) error {
-	return c.compute(func(context.Context) error {
-		err := json.Unmarshal(c.body, v, json.MatchCaseInsensitiveNames(true), jsontext.AllowDuplicateNames(true))
-		if err != nil {
-			return badRequest("Request decode failed: %v", err)
-		}
-		return nil
-	})
-}
-
 // flag returns a boolean parameter. A parameter that is present without a value, as in ?passing, is
 // true.
 func (c *call) flag(name string) (bool, error) {

@@ -123,6 +123,9 @@ func (l *Log) commit(command fsm.Command) (fsm.Result, error) {
 	if l.leader == nil {
 		return fsm.Result{}, errNoLeader
 	}
+	if command.MinVersion() > l.version {
+		return fsm.Result{}, fault.ErrNodeTooOld
+	}
 	data := l.leader.Machine.EncodeEntry(l.version, l.leader.name, [][]byte{command.Encode()})
 	l.entries = append(l.entries, &raft.Log{
 		Index: uint64(len(l.entries)) + 1,
