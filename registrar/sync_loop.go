@@ -19,6 +19,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/backoff"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/metric"
 	"github.com/musterhq/muster/registry"
@@ -35,6 +36,13 @@ func Lease() *registry.Lease {
 
 // ListInterval is the longest time that a [Source] should wait between two lists.
 const ListInterval = 10 * time.Second
+
+// NewBackoff returns the delays between the tries of a [Source] whose server keeps failing. They
+// grow from a second to about [ListInterval].
+func NewBackoff() backoff.Backoff {
+	const jitter = 0.2
+	return backoff.New(time.Second, ListInterval).WithJitter(jitter)
+}
 
 const (
 	leaseTTL        = 30 * time.Second

@@ -1,9 +1,11 @@
 package cluster
 
 import (
+	"encoding/json/v2"
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -188,6 +190,28 @@ func TestRestartWithoutTheOtherSiteKeepsTheFailover(t *testing.T) {
 		w.wantLog("instance changed", 1)
 		east.register("a")
 		east.wantCopies(moment, "")
+	})
+}
+
+func TestOverloadedSiteGetsFewRequests(t *testing.T) {
+	withSites(t, func(_ *world, east, west *site) {
+		var requests atomic.Int64
+		working := west.handler.Load()
+		west.register("a")
+		west.handler.Store(new(http.Handler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			requests.Add(1)
+			problem := api.NewProblem(api.CodeRateLimited, "too many requests")
+			w.Header().Set("Content-Type", "application/problem+json")
+			w.WriteHeader(problem.Status)
+			_ = json.MarshalWrite(w, problem)
+		}))))
+		east.syncFrom(west, "web")
+		east.wantCopies(2*time.Minute, "")
+		if got := requests.Load(); got > 20 {
+			t.Errorf("got %d requests in two minutes, want at most 20", got)
+		}
+		west.handler.Store(working)
+		east.wantCopies(13*time.Second, "a.west")
 	})
 }
 

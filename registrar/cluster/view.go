@@ -85,13 +85,21 @@ func watchRepeatedly(ctx context.Context, client *apiclient.Client, chosen auth.
 		}
 		newest <- result{view: v, err: err}
 	}
+	retries := registrar.NewBackoff()
 	for ctx.Err() == nil {
 		began := time.Now()
+		interval := minWatchInterval
 		err := watchOnce(ctx, client, chosen, registrar.ListInterval, func(v *view) { publish(v, nil) })
 		if err != nil {
 			publish(last, err)
 		}
-		concurrent.Sleep(ctx, time.Until(began.Add(minWatchInterval)))
+		// A cluster that is down is tried every second, because a failover may wait for its return.
+		if code := api.ErrorCode(err); code == api.CodeRateLimited || code == api.CodeOverloaded {
+			interval = max(interval, retries.Next())
+		} else {
+			retries.Reset()
+		}
+		concurrent.Sleep(ctx, time.Until(began.Add(interval)))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/auth"
@@ -24,9 +25,6 @@ const (
 
 	// maxIdleConnections is enough for the parallel requests of a list.
 	maxIdleConnections = 16
-
-	// maxErrorBytes is how much of a response an error quotes.
-	maxErrorBytes = 512
 )
 
 // ErrToken means that the token is missing, unknown, or lacks a permission.
@@ -41,13 +39,17 @@ type Config struct {
 }
 
 // Client sends GET requests with a bearer token. It follows no redirects and uses no proxy, so the
-// token goes only to the configured address. It is safe for concurrent use.
+// token goes only to the configured address. After a response with a Retry-After header, it repeats
+// that error instead of sending requests until the time has passed. It is safe for concurrent use.
 type Client struct {
 	config Config
 
 	// transport speaks only HTTP/1, where a request that times out closes its connection. With
 	// HTTP/2, later requests would use the same dead connection.
 	transport *http.Transport
+
+	// refusal is the last response with a Retry-After header, or nil.
+	refusal atomic.Pointer[StatusError]
 }
 
 // NewClient returns an error if the URL is invalid or a file can't be used. It does not connect
@@ -78,7 +80,7 @@ func NewClient(config Config) (*Client, error) {
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
 // Get decodes the JSON at a path, which is escaped and may have a query. It returns the headers of
-// the response. A status other than 200 is an error.
+// the response. A status other than 200 is a [StatusError].
 func (c *Client) Get(ctx context.Context, path string, into any) (http.Header, error) {
 	ctx, cancel := context.WithTimeout(ctx, RequestTimeout)
 	defer cancel()
@@ -100,6 +102,9 @@ func (c *Client) Get(ctx context.Context, path string, into any) (http.Header, e
 // Open is like [Client.Get], but has no timeout, and leaves it to the caller to read and close the
 // body.
 func (c *Client) Open(ctx context.Context, path string) (*http.Response, error) {
+	if refusal := c.refusal.Load(); refusal != nil && time.Now().Before(refusal.retryAt) {
+		return nil, refusal
+	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.config.URL+path, nil)
 	if err != nil {
 		return nil, err
@@ -120,27 +125,13 @@ func (c *Client) Open(ctx context.Context, path string) (*http.Response, error) 
 	}
 	if response.StatusCode != http.StatusOK {
 		defer func() { _ = response.Body.Close() }()
-		return nil, c.errorOf(response)
+		refusal := newStatusError(c.config.URL, response)
+		if !refusal.retryAt.IsZero() {
+			c.refusal.Store(refusal)
+		}
+		return nil, refusal
 	}
 	return response, nil
-}
-
-func (c *Client) errorOf(response *http.Response) error {
-	text := fmt.Sprintf("%s returned %s: %s", c.config.URL, response.Status, messageOf(response))
-	if response.StatusCode == http.StatusUnauthorized || response.StatusCode == http.StatusForbidden {
-		return fmt.Errorf("%w: %s", ErrToken, text)
-	}
-	return errors.New(text)
-}
-
-// messageOf returns the field "message" of an error in JSON, or else the beginning of the body.
-func messageOf(response *http.Response) string {
-	body, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBytes))
-	var decoded struct{ Message string }
-	if json.Unmarshal(body, &decoded) == nil && decoded.Message != "" {
-		return decoded.Message
-	}
-	return strings.TrimSpace(string(body))
 }
 
 // defaultScheme returns the scheme for an address such as consul.internal:8500. It returns "" if a

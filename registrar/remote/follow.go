@@ -22,8 +22,8 @@ const (
 	pauseFactor = 4
 	minPause    = 50 * time.Millisecond
 
-	// retryDelay follows a list that has failed, and a watch that has ended.
-	retryDelay = time.Second
+	// pollInterval is the time between two lists while the watch is down and lists succeed.
+	pollInterval = time.Second
 
 	// watchWarningInterval is how often a watch that keeps failing is logged.
 	watchWarningInterval = 10 * time.Minute
@@ -32,7 +32,8 @@ const (
 // Registry is the remote registry, whose instances are copied. One call of List and one of Watch
 // may run at the same time.
 type Registry interface {
-	// List returns all entries, or an error if it can't be sure that it has all of them.
+	// List returns all entries, or an error if it can't be sure that it has all of them. Only a
+	// [registrar.StaleError] comes with entries.
 	List(ctx context.Context) ([]registrar.Entry, error)
 
 	// Watch calls changed once it is watching, and then whenever the list may have changed. It
@@ -54,6 +55,7 @@ func Follow(from Registry, log *slog.Logger) registrar.Source {
 
 func keepListing(ctx context.Context, from Registry, changes <-chan struct{}, update func([]registrar.Entry, error)) {
 	var previousTook time.Duration // by the last list that has succeeded
+	retries := registrar.NewBackoff()
 	for ctx.Err() == nil {
 		began := time.Now()
 		entries, err := from.List(ctx)
@@ -67,9 +69,10 @@ func keepListing(ctx context.Context, from Registry, changes <-chan struct{}, up
 		pause := pauseFactor * min(took, previousTook)
 		pause = min(max(pause, minPause), registrar.ListInterval)
 		if err != nil {
-			concurrent.Sleep(ctx, max(pause, retryDelay))
+			concurrent.Sleep(ctx, max(pause, retries.Next()))
 			continue
 		}
+		retries.Reset()
 		previousTook = took
 		concurrent.Sleep(ctx, pause)
 
@@ -83,12 +86,24 @@ func keepListing(ctx context.Context, from Registry, changes <-chan struct{}, up
 
 func keepWatching(ctx context.Context, from Registry, changes chan<- struct{}, log *slog.Logger) {
 	warning := rate.Sometimes{Interval: watchWarningInterval}
+	retries := registrar.NewBackoff()
 	for ctx.Err() == nil {
+		began := time.Now()
 		err := from.Watch(ctx, func() { concurrent.Notify(changes) })
 		if err != nil && ctx.Err() == nil {
 			warning.Do(func() { log.Warn("failed to watch source, polling every second instead", "error", err) })
-			concurrent.Notify(changes)
 		}
-		concurrent.Sleep(ctx, retryDelay)
+		if hasWorked := time.Since(began) > registrar.ListInterval; hasWorked {
+			retries.Reset()
+		}
+		poll(ctx, retries.Next(), changes)
+	}
+}
+
+// poll asks for a list every pollInterval, for some time.
+func poll(ctx context.Context, duration time.Duration, changes chan<- struct{}) {
+	for ; duration > 0 && ctx.Err() == nil; duration -= pollInterval {
+		concurrent.Notify(changes)
+		concurrent.Sleep(ctx, pollInterval)
 	}
 }

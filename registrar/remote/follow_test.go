@@ -4,14 +4,17 @@ import (
 	"context"
 	"io"
 	"log/slog"
+	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/memnet"
 	"github.com/musterhq/muster/registrar"
 )
 
@@ -45,8 +48,7 @@ func TestWhenListsArrive(t *testing.T) {
 			[]int64{1_000, 2_050, 7_050, 12_050},
 			0,
 		},
-		"a watch that fails": {fakeRegistry{watchErr: io.EOF}, []int64{0, 50, 1_000, 2_000}, 1},
-		"a list that fails":  {fakeRegistry{changeEvery: time.Hour, listErr: io.EOF}, []int64{0, 1_000, 2_000}, 0},
+		"a watch that fails": {fakeRegistry{watchErr: io.EOF}, []int64{0, 50, 1_000, 2_000, 3_000, 4_000, 5_000}, 1},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -70,6 +72,54 @@ func TestWhenListsArrive(t *testing.T) {
 					t.Errorf("got %d warnings, want %d", warnings, test.warnings)
 				}
 			})
+		})
+	}
+}
+
+// httpRegistry sends one request for each list and each watch.
+type httpRegistry struct{ *Client }
+
+func (r httpRegistry) List(ctx context.Context) ([]registrar.Entry, error) {
+	_, err := r.Get(ctx, "/", new(any))
+	return nil, err
+}
+
+func (r httpRegistry) Watch(ctx context.Context, _ func()) error {
+	_, err := r.List(ctx)
+	return err
+}
+
+func TestOverloadedServerGetsFewRequests(t *testing.T) {
+	// The list and the watch may both get through whenever a pause has ended.
+	for retryAfter, want := range map[string]struct{ least, most int64 }{
+		"":                              {100, 160},
+		"soon":                          {100, 160},
+		"60":                            {8, 20},
+		"999999999":                     {2, 4},
+		"Sat, 01 Jan 2000 00:09:50 GMT": {2, 8},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var requests atomic.Int64
+			var network memnet.Network
+			server := network.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+				requests.Add(1)
+				w.Header().Set("Retry-After", retryAfter)
+				w.WriteHeader(http.StatusTooManyRequests)
+			}))
+			defer server.Close()
+			client, err := NewClient(Config{URL: server.URL})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer client.Close()
+			client.transport.DialContext = network.DialContext
+
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute-time.Second)
+			defer cancel()
+			_ = Follow(httpRegistry{client}, slog.New(slog.DiscardHandler))(ctx, func([]registrar.Entry, error) {})
+			if got := requests.Load(); got < want.least || got > want.most {
+				t.Errorf("Retry-After %q: got %d requests in ten minutes, want %+v", retryAfter, got, want)
+			}
 		})
 	}
 }
