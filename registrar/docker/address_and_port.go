@@ -49,6 +49,10 @@ func innerPort(c details) (network.Port, error) {
 	ports = slices.AppendSeq(ports, maps.Keys(c.NetworkSettings.Ports))
 	slices.Sort(ports)
 	ports = slices.Compact(ports)
+	if _, inNetwork := c.Config.Labels[networkLabel]; len(ports) > 1 && !inNetwork {
+		// Callers can reach only a published port, so it does not matter what else the image exposes.
+		ports = slices.DeleteFunc(ports, func(port string) bool { return len(c.NetworkSettings.Ports[port]) == 0 })
+	}
 	if len(ports) == 1 && !strings.Contains(ports[0], "-") {
 		return network.ParsePort(ports[0])
 	}

@@ -4,9 +4,9 @@
 // The package polls the container engine for the list of running containers. To get a container's
 // ports and health, it must also inspect that container, which is more expensive than listing.
 //
-// The package also subscribes to the engine's events, but uses them only to trigger an early poll
-// or inspection. Events are not reliable enough to replace polling: engines can drop them, and
-// Podman emits none when a container starts to shut down.
+// The package also subscribes to the engine's events. They trigger an early poll or inspection, and
+// tell which containers are stopping. Events are not reliable enough to replace polling: engines can
+// drop them, and Podman emits none when a container starts to shut down.
 package docker
 
 import (
@@ -23,7 +23,6 @@ import (
 	"github.com/moby/moby/client"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
@@ -35,10 +34,6 @@ const (
 	minInterval = time.Second
 	maxInterval = 30 * time.Second
 	listPause   = 20
-
-	// eventDelay is how long events are collected.
-	// A start causes several, and some arrive before their change is visible.
-	eventDelay = 100 * time.Millisecond
 
 	// inspectTimeout is short, because a container that hangs delays the others.
 	// It is also the delay before the next try.
@@ -67,11 +62,14 @@ type Engine struct {
 
 // container is a container that runs or is paused, and has the label of a service.
 type container struct {
-	summary       summary
-	details       details   // from the last inspection that has succeeded
-	err           error     // of the last inspection
-	inspectAt     time.Time // when the next inspection is due
-	stoppingUntil time.Time // zero unless the container has got its stop signal
+	summary   summary
+	details   details   // from the last inspection that has succeeded
+	err       error     // of the last inspection
+	inspectAt time.Time // when the next inspection is due
+
+	// stoppingUntil is zero unless the container has got its stop signal or has exited. It then has
+	// no entry until an inspection shows that it has started again, or still runs after this time.
+	stoppingUntil time.Time
 }
 
 // FromEnvironment returns the engine that DOCKER_HOST names. It does not connect yet.
@@ -118,82 +116,9 @@ func (e *Engine) ReadName(ctx context.Context) (err error) {
 // have the same name.
 func (e *Engine) Owner() string { return "docker:" + e.Name + "@" + e.Address }
 
-// Follow is a [registrar.Source]. The error is [ErrGaveUp].
-func (e *Engine) Follow(ctx context.Context, update func([]registrar.Entry, error)) error {
-	for {
-		failure := e.followUntilFailure(ctx, update)
-		if ctx.Err() != nil {
-			return nil //nolint:nilerr // A source ends without an error when it is told to stop.
-		}
-		if err := e.recordFailure(failure); err != nil {
-			return err
-		}
-		concurrent.Sleep(ctx, minInterval)
-	}
-}
-
-// followUntilFailure follows the engine with one client and its stream of events.
-func (e *Engine) followUntilFailure(ctx context.Context, update func([]registrar.Entry, error)) error {
-	if err := e.sendList(ctx, update); err != nil {
-		return err
-	}
-	e.failingSince = time.Time{}
-	e.hasWorked = true
-
-	// The version of the API is settled now, so two goroutines may use the library.
-	received := make(chan events.Message)
-	closeStream := concurrent.Start(ctx, func(ctx context.Context) { e.api.followEvents(ctx, received) })
-	defer closeStream()
-	for {
-		e.collectEvents(ctx, received)
-		if err := e.sendList(ctx, update); err != nil {
-			return err
-		}
-	}
-}
-
-// sendList calls update once, unless ctx ends. It returns an error if the engine fails.
-func (e *Engine) sendList(ctx context.Context, update func([]registrar.Entry, error)) error {
-	entries, err := e.List(ctx)
-	if ctx.Err() != nil {
-		return ctx.Err()
-	}
-	if err != nil {
-		update(nil, err)
-		return err
-	}
-
-	// A list without inspections still tells which containers have stopped. But as the first list,
-	// it would resume the heartbeats that the exit of the previous sync has ended.
-	failure := e.inspectionFailure()
-	if failure != nil && !e.hasWorked {
-		update(nil, failure)
-	} else {
-		update(entries, nil)
-	}
-	return failure
-}
-
-// collectEvents returns after minInterval, or shortly after the first event.
-func (e *Engine) collectEvents(ctx context.Context, received <-chan events.Message) {
-	due := time.After(minInterval)
-	for first := true; ; first = false {
-		select {
-		case event := <-received:
-			e.note(event)
-			if first {
-				due = time.After(eventDelay)
-			}
-		case <-due:
-			return
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// note makes the next list or inspection due now, if an event may have changed its result.
-func (e *Engine) note(event events.Message) {
+// note makes the next list or inspection due now, if an event may have changed its result. It
+// reports whether the event has removed the entry of a container.
+func (e *Engine) note(event events.Message) (hasStopped bool) {
 	id := event.Actor.ID
 	if event.Type == events.NetworkEventType {
 		id = cmp.Or(event.Actor.Attributes["container"], id)
@@ -209,10 +134,13 @@ func (e *Engine) note(event events.Message) {
 		e.listAt = time.Time{}
 	case c != nil:
 		c.inspectAt = time.Time{}
+		wasStopping := c.isStopping()
 		c.noteStop(event)
+		return !wasStopping && c.isStopping()
 	case event.Actor.Attributes[serviceLabel] != "":
 		e.listAt = time.Time{}
 	}
+	return false
 }
 
 func (e *Engine) scheduleAllInspections() {
@@ -276,7 +204,7 @@ func (e *Engine) entries() (entries []registrar.Entry) {
 		entry := registrar.Entry{Origin: "container " + c.name()}
 		state := c.details.State
 		switch {
-		case errors.Is(c.err, errNotFound), time.Now().Before(c.stoppingUntil):
+		case errors.Is(c.err, errNotFound), c.isStopping():
 			continue
 		case c.err != nil:
 			entry.Instance = registry.Instance{
@@ -288,7 +216,11 @@ func (e *Engine) entries() (entries []registrar.Entry) {
 			continue
 		default:
 			entry.Health = healthOf(state)
-			entry.Instance, entry.Err = e.instanceOf(c.name(), c.details)
+			var ignored []string
+			entry.Instance, ignored, entry.Err = e.instanceOf(c.name(), c.details)
+			if len(ignored) > 0 {
+				entries = append(entries, labelRefusal(entry, ignored))
+			}
 			// A container without an address has left its network, or has replaced the registered
 			// container of the same name. Either way, the registered address may lead elsewhere.
 			entry.Withdrawn = entry.Instance.Address == ""
@@ -313,6 +245,7 @@ func (c *container) name() string {
 func (c *container) inspect(ctx context.Context, api engineAPI) error {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
+	began := time.Now()
 	d, err := api.inspect(ctx, c.summary.ID)
 	c.err = err
 	if err != nil {
@@ -321,9 +254,12 @@ func (c *container) inspect(ctx context.Context, api engineAPI) error {
 	}
 
 	old := c.details.State
-	if d.State.StartedAt != old.StartedAt {
+	hasRestarted := d.State.StartedAt != old.StartedAt
+	if hasRestarted || !began.Before(c.stoppingUntil) {
 		c.stoppingUntil = time.Time{}
-	} else if d.State.Health.Status == "starting" && old.Health.Status == "healthy" {
+	}
+	isCheckedAnew := d.State.Health.Status == "starting" && old.Health.Status == "healthy"
+	if isCheckedAnew && !hasRestarted {
 		// The container has kept running, but Docker has restarted and begins its health checks
 		// anew (moby 47051).
 		d.State.Health = old.Health

@@ -33,6 +33,7 @@ type fakeEngine struct {
 	hangs       atomic.Bool
 	down        atomic.Bool
 	inspections atomic.Int64
+	stopTimeout atomic.Int64
 	slowLists   atomic.Int64 // how many of the next lists take a second
 	last        atomic.Value // the last list or error, as a string
 }
@@ -106,6 +107,7 @@ func (f *fakeEngine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		var d details
 		d.State.Running, d.State.Health.Status, d.HostConfig.NetworkMode = true, state.(string), "host"
 		d.Config.Labels, d.Config.StopSignal = labels, "SIGQUIT"
+		d.Config.StopTimeout = int(f.stopTimeout.Load())
 		_ = encoder.Encode(d)
 	}
 }
@@ -159,7 +161,7 @@ func TestLostEventsAndBrokenStreams(t *testing.T) {
 		f.want(30*time.Second, "a=healthy b=healthy")
 		f.down.Store(true)
 		f.send("", "", "")
-		f.want(time.Minute, "error")
+		f.want(time.Minute, "a=healthy b=healthy error")
 		f.states.Store("a", "starting") // as after a restart with live-restore
 		f.states.Store("b", "unhealthy")
 		f.down.Store(false)
@@ -183,6 +185,17 @@ func TestOnlyTheStopSignalRemovesAContainer(t *testing.T) {
 		f.send("kill", "a", "3")
 		f.want(50*time.Second, "")
 		f.want(time.Minute, "a=healthy")
+	})
+}
+
+func TestContainerWithAnUnlimitedStopTimeoutStaysAway(t *testing.T) {
+	withEngine(t, func(f *fakeEngine) {
+		f.stopTimeout.Store(-1)
+		f.want(maxInterval+time.Second, "a=healthy")
+		f.send("kill", "a", "3")
+		f.want(time.Hour, "")
+		f.send("start", "a", "")
+		f.want(time.Second, "a=healthy")
 	})
 }
 

@@ -38,7 +38,7 @@ type details struct {
 		Labels       map[string]string
 		ExposedPorts map[string]struct{} // such as 80/tcp
 		StopSignal   string
-		StopTimeout  int // in seconds
+		StopTimeout  int // in seconds; negative means unlimited
 	}
 	HostConfig      struct{ NetworkMode string }
 	NetworkSettings struct {

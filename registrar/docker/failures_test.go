@@ -20,13 +20,37 @@ func TestListsAndEventsFollowAnUpgradeOfTheEngine(t *testing.T) {
 	})
 }
 
+// The requests hang if systemd keeps the engine's socket open.
+func TestContainersLeaveAtOnceWhileTheEngineShutsDown(t *testing.T) {
+	for _, hang := range []bool{false, true} {
+		withEngine(t, func(f *fakeEngine) {
+			f.states.Store("b", "healthy")
+			f.states.Store("c", "healthy")
+			f.want(2*time.Second, "a=healthy b=healthy c=healthy")
+			f.down.Store(true)
+			f.hangs.Store(hang)
+			f.want(15*time.Second, "a=healthy b=healthy c=healthy error")
+			f.send("kill", "a", "3")
+			f.want(time.Millisecond, "b=healthy c=healthy error")
+			f.send("die", "b", "")
+			f.want(time.Millisecond, "c=healthy error")
+
+			// Only the engine can tell that a container has survived its stop signal.
+			f.want(90*time.Second, "c=healthy error")
+			f.down.Store(false)
+			f.hangs.Store(false)
+			f.want(12*time.Second, "a=healthy b=healthy c=healthy")
+		})
+	}
+}
+
 func TestSyncEndsAfterTwoMinutesOfFailures(t *testing.T) {
 	for _, test := range []struct {
 		fail      func(*fakeEngine)
 		meanwhile string
 	}{
-		{func(f *fakeEngine) { f.down.Store(true) }, "error"},
-		{func(f *fakeEngine) { f.hangs.Store(true) }, "error"},
+		{func(f *fakeEngine) { f.down.Store(true) }, "a=healthy error"},
+		{func(f *fakeEngine) { f.hangs.Store(true) }, "a=healthy error"},
 		{func(f *fakeEngine) { f.states.Store("a", "hangs") }, "a=unreadable"},
 	} {
 		withEngine(t, func(f *fakeEngine) {
@@ -46,7 +70,7 @@ func TestShortOrPartialFailuresDoNotEndTheSync(t *testing.T) {
 	withEngine(t, func(f *fakeEngine) {
 		for range 2 {
 			f.down.Store(true)
-			f.want(110*time.Second, "error")
+			f.want(110*time.Second, "a=healthy error")
 			f.down.Store(false)
 			f.want(2*time.Second, "a=healthy")
 		}

@@ -37,19 +37,29 @@ func healthOf(s state) registry.Report {
 // If it still runs then, it has ignored the signal.
 const stopMargin = time.Minute
 
+// never stands for the end of a stop timeout that is unlimited.
+const never = 100 * 365 * 24 * time.Hour
+
+func (c *container) isStopping() bool { return !c.stoppingUntil.IsZero() }
+
 // noteStop records that a container has got its stop signal, because Docker lists it as running
-// until it exits. Other signals, such as SIGHUP for a reload, do not count.
+// until it exits. Other signals, such as SIGHUP for a reload, do not count. It also records an exit,
+// because an engine that shuts down can't be asked about it.
 func (c *container) noteStop(event events.Message) {
 	config := c.details.Config
-	switch event.Action {
-	case events.ActionStart:
-		c.stoppingUntil = time.Time{}
-	case events.ActionKill:
+	switch {
+	case event.Action == events.ActionStart && c.isStopping(), event.Action == events.ActionDie && !c.isStopping():
+		c.stoppingUntil = time.Now() // The next inspection decides.
+	case event.Action == events.ActionKill:
 		stopSignal := cmp.Or(config.StopSignal, "SIGTERM")
-		if signalName(event.Actor.Attributes["signal"]) == signalName(stopSignal) {
-			stopTimeout := time.Duration(config.StopTimeout) * time.Second
-			c.stoppingUntil = time.Now().Add(stopTimeout + stopMargin)
+		if signalName(event.Actor.Attributes["signal"]) != signalName(stopSignal) {
+			return
 		}
+		stopTimeout := never
+		if config.StopTimeout >= 0 {
+			stopTimeout = time.Duration(config.StopTimeout) * time.Second
+		}
+		c.stoppingUntil = time.Now().Add(stopTimeout + stopMargin)
 	}
 }
 

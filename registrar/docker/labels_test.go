@@ -20,7 +20,9 @@ func TestInstanceOf(t *testing.T) {
 		},
 		{ports: `"80/tcp": [{"HostIp": "::", "HostPort": "2"}]`, want: "not published"},
 		{ports: `"80/tcp": null`, want: "not published"},
-		{ports: anywhere + `, "443/tcp": null`, want: "no ports or more than one"},
+		{ports: anywhere + `, "443/tcp": null`, want: `"port":3,`},
+		{ports: anywhere + `, "443/tcp": null`, labels: "network=back", want: "no ports or more than one"},
+		{ports: anywhere + `, "443/tcp": [{"HostPort": "4"}]`, want: "no ports or more than one"},
 		{ports: anywhere + `, "443-444/tcp": null`, labels: "port=80", want: `"port":3,`},
 		{ports: anywhere, labels: "port=80/udp", want: "not published"},
 		{ports: anywhere, labels: "port=http", want: "muster.port"},
@@ -28,7 +30,6 @@ func TestInstanceOf(t *testing.T) {
 		{mode: "host", labels: "port=80", want: `"address":"127.0.0.7","port":80,`},
 		{ports: anywhere, labels: "network=back", want: `"address":"127.0.1.2","port":80,`},
 		{ports: anywhere, labels: "network=front", want: "its networks are [back]"},
-		{ports: anywhere, labels: "networks=back", want: "unknown label muster.networks"},
 		{
 			ports: anywhere, labels: "zone=z weight=5 tags=a,b, meta.a.b=c",
 			want: `"zone":"z","weight":5,"tags":["a","b"],"metadata":{"a.b":"c"`,
@@ -50,7 +51,7 @@ func TestInstanceOf(t *testing.T) {
 			key, value, _ := strings.Cut(label, "=")
 			c.Config.Labels["muster."+key] = value
 		}
-		i, err := (&Engine{Name: "h", Address: "127.0.0.7", NodesOnLoopback: true}).instanceOf("c", c)
+		i, _, err := (&Engine{Name: "h", Address: "127.0.0.7", NodesOnLoopback: true}).instanceOf("c", c)
 		got, _ := json.Marshal(i)
 		if err != nil {
 			got = []byte(err.Error())
@@ -77,14 +78,37 @@ func TestPortOnLoopbackNeedsNodesOnLoopback(t *testing.T) {
 }
 
 func TestRefusedContainerKeepsItsInstanceOnlyIfItHasAnAddress(t *testing.T) {
-	for label, wantWithdrawn := range map[string]bool{"muster.weight": false, networkLabel: true, portLabel: true} {
+	for label, wantWithdrawn := range map[string]bool{weightLabel: false, networkLabel: true, portLabel: true} {
 		c := new(container)
 		c.details.State.Running = true
-		c.details.Config.Labels = map[string]string{serviceLabel: "web", label: "typo"}
+		c.details.Config.Labels = map[string]string{serviceLabel: "web", label: "0"}
 		c.details.NetworkSettings.Ports = map[string][]binding{"80/tcp": {{HostPort: "2"}}}
 		engine := Engine{Name: "h", Address: "192.0.2.7", containers: map[string]*container{"c": c}}
 		if e := engine.entries()[0]; e.Err == nil || e.Withdrawn != wantWithdrawn {
 			t.Errorf("%s: got %+v, want a refusal with Withdrawn %t", label, e, wantWithdrawn)
+		}
+	}
+}
+
+func TestWrongOptionalLabelIsReportedAndLeftOut(t *testing.T) {
+	for label, value := range map[string]string{
+		"muster.tag": "a", weightLabel: "many", "muster.check-http": "up", "muster.meta.": "a", "muster.tags": "a\x00",
+	} {
+		c := new(container)
+		c.details.State.Running = true
+		c.details.Config.Labels = map[string]string{serviceLabel: "web", "muster.zone": "z", label: value}
+		c.details.NetworkSettings.Ports = map[string][]binding{"80/tcp": {{HostPort: "2"}}}
+		engine := Engine{Name: "h", Address: "192.0.2.7", containers: map[string]*container{"c": c}}
+		entries := engine.entries()
+		if len(entries) != 2 {
+			t.Fatalf("%s: got %+v, want a report and an instance", label, entries)
+		}
+		report, e := entries[0], entries[1]
+		if !strings.Contains(fmt.Sprint(report.Err), label) || report.Key() == e.Key() {
+			t.Errorf("%s: got %+v, want a refusal of its own that names the label", label, report)
+		}
+		if e.Err != nil || e.Instance.Zone != "z" {
+			t.Errorf("%s: got %+v, want an instance with the other labels", label, e)
 		}
 	}
 }

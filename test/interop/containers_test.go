@@ -22,7 +22,21 @@ func TestDocker(t *testing.T) {
 		testutil.SkipUnavailable(t,
 			"dockerd is not on PATH; make interop does not install it, because its package starts a daemon")
 	}
-	testContainers(t, "docker")
+	t.Run("containers", func(t *testing.T) { testContainers(t, "docker") })
+	t.Run("shutdown", testDockerShutdown)
+}
+
+// Without live-restore, dockerd stops its containers when it shuts down (registrator 277).
+func testDockerShutdown(t *testing.T) {
+	t.Setenv("LIVE_RESTORE", "false")
+	e := startEngine(t, "docker")
+	e.startSync()
+	e.step("start", e.create("one", "-p 8101:80 --stop-timeout 3")+e.create("two", "-p 8102:80")+
+		e.create("patient", "-p 8103:80 --stop-timeout -1"), "one:8101 patient:8103 two:8102")
+	e.step("unlimited stop", "$E stop patient >/dev/null 2>&1 &", "one:8101 two:8102")
+	time.Sleep(100 * time.Second) // longer than a limited stop timeout of 0, and the next inspection
+	e.step("still stopping", "", "one:8101 two:8102")
+	e.step("shutdown", "$E kill patient; touch /run/stopped; kill $(cat /run/engine.pid)", none)
 }
 
 // testContainers changes real containers, and logs how long discovery takes to follow.
@@ -43,6 +57,9 @@ func testContainers(t *testing.T, tool string) {
 	e.step("stop", "$E stop -t 100 one >/dev/null 2>&1 & echo $! >/run/stop.pid", none) // httpd ignores the signal.
 	e.step("start", "$E kill one; while kill -0 $(cat /run/stop.pid); do sleep 0.1; done; $E start one", "one:8101")
 	e.step("kill", "$E kill one", none)
+	e.step("a misspelled label and a second exposed port",
+		e.create("one", "-p 8108:80 --expose 90 -l muster.tag=a"), "one:8108")
+	e.awaitMetric("muster_sync_refused_entries 2\n")
 	e.step("another port", e.create("one", "-p 8102:80"), "one:8102")
 	e.step("first HEALTHCHECK", e.create("two", "-p 8103:80 "+checked)+e.check("two", "healthy"), "one:8102 two:8103")
 	e.step("failing HEALTHCHECK", "$E exec two touch /sick;"+e.check("two", "unhealthy"), "one:8102 two:8103!")

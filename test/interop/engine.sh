@@ -23,7 +23,7 @@ cp "$(command -v busybox)" /run/image/bin/
 /run/image/bin/busybox --install /run/image/bin
 tar -C /run/image -cf /run/image.tar .
 
-engine=(dockerd --host "unix://$2" --storage-driver vfs --iptables=false --live-restore)
+engine=(dockerd --host "unix://$2" --storage-driver vfs --iptables=false --live-restore="${LIVE_RESTORE:-true}")
 if [[ $1 == podman ]]; then
 	engine=(podman system service --time 0 "unix://$2")
 	mkdir -p /etc/containers

@@ -28,7 +28,7 @@ func syncDocker(p *cli.Program) *cobra.Command {
 command reads these labels:
 
   muster.service      name of the service
-  muster.port         port inside the container; required unless the container exposes exactly one
+  muster.port         port inside the container; required unless the container exposes or publishes exactly one
   muster.network      register the container's address in this network instead of the published port
   muster.tags         comma-separated tags
   muster.meta.KEY     metadata, such as muster.meta.version
