@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 
@@ -69,6 +70,19 @@ func (o *Owner) Compare(ctx context.Context, entries []Entry) (Plan, error) {
 		o.services = append(o.services, c.Instance.Service)
 	}
 	return plan, nil
+}
+
+// Instances returns the instances that the owner has in the registry.
+func (o *Owner) Instances(ctx context.Context) ([]*registry.Instance, error) {
+	plan, err := o.Compare(ctx, nil) // Without entries, each instance gets a change.
+	if err != nil {
+		return nil, fmt.Errorf("read the instances of %s from Muster: %w", o.Name, err)
+	}
+	var instances []*registry.Instance
+	for _, c := range plan {
+		instances = append(instances, &c.Instance)
+	}
+	return instances, nil
 }
 
 // Caller returns the permissions of a client. In a dry run, a token that may write nothing counts

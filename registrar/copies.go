@@ -82,3 +82,10 @@ func CopyID(owner string, parts ...string) string {
 	length := min(len(readable), registry.MaxNameBytes-len(suffix))
 	return readable[:length] + suffix
 }
+
+// LastPartOf returns the last of the parts from which [CopyID] has made an ID, as far as the ID
+// preserves it.
+func LastPartOf(id string) string {
+	readable, _, _ := strings.CutLast(id, "-")
+	return readable[strings.LastIndex(readable, ":")+1:]
+}

@@ -2,11 +2,10 @@
 // them into Muster. It uses Consul's HTTP API and never writes to Consul.
 //
 // If a token has insufficient permissions, Consul filters the results instead of rejecting the
-// request. A revoked permission therefore looks like an empty catalog (Consul issue 12328). To avoid
-// deregistering instances by mistake, this package returns an error in two cases:
-//
-//   - Consul reports that it filtered out instances.
-//   - The built-in "consul" service appears to have no instances.
+// request. A revoked permission therefore looks like an empty catalog (Consul issue 12328). So the
+// copy of an instance that is missing stays, unless there is evidence that the token could see the
+// instance; see hidden.go. If the built-in "consul" service appears to have no instances, the whole
+// list fails.
 package consul
 
 import (
@@ -30,7 +29,8 @@ const (
 	// serversService is the service under which Consul lists its servers. It is never empty.
 	serversService = "consul"
 
-	// filteredHeader is set since Consul 1.11 if a token may not read some of the results.
+	// filteredHeader is set since Consul 1.11 if a token may not read some of the results. It
+	// is never set for an anonymous request.
 	filteredHeader = "X-Consul-Results-Filtered-By-ACLs"
 
 	// consistent is the query of each read in a list. Without it, a server that has just restarted
@@ -49,13 +49,62 @@ type Datacenter struct {
 	Owner    string        // of the copies
 	Services auth.Patterns // the services that are copied
 
-	// copied has the services with entries in the last list. The next list reads them even if the
-	// catalog lacks them, to tell a service that is gone from one that is hidden.
-	copied []string
+	// Registered returns the copies that are in Muster. With them, a sync that has restarted knows
+	// which instances are missing.
+	Registered func(context.Context) ([]*registry.Instance, error)
+
+	// copies has the instances of the last list, by folded service name. The next list reads these
+	// services even if the catalog lacks them, to tell one that is gone from one that is hidden.
+	copies    map[string][]*registry.Instance
+	hasListed bool
 }
 
 // List implements [remote.Registry]. One failed read fails the list.
 func (d *Datacenter) List(ctx context.Context) ([]registrar.Entry, error) {
+	if !d.hasListed {
+		if err := d.readCopies(ctx); err != nil {
+			return nil, err
+		}
+	}
+	entries, err := d.list(ctx)
+	if errors.Is(err, errPermission) && !d.hasListed {
+		// The loop renews no leases before its first list.
+		for service, copies := range d.copies {
+			entries = append(entries, keep(service, copies, errPermission)...)
+		}
+		return entries, &registrar.StaleError{Err: err}
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	d.hasListed = true
+	clear(d.copies)
+	for _, e := range entries {
+		if e.Instance.ID != "" { // A refused instance counts too, because it may keep a copy.
+			d.copies[e.Instance.Service] = append(d.copies[e.Instance.Service], &e.Instance)
+		}
+	}
+	return entries, nil
+}
+
+// readCopies leaves out the copies whose lease has expired, because keeping them would bring them
+// back into discovery.
+func (d *Datacenter) readCopies(ctx context.Context) error {
+	registered, err := d.Registered(ctx)
+	if err != nil {
+		return err
+	}
+	d.copies = map[string][]*registry.Instance{}
+	for _, i := range registered {
+		if !i.Expired && d.Services.Match(i.Service) {
+			d.copies[i.Service] = append(d.copies[i.Service], i)
+		}
+	}
+	return nil
+}
+
+func (d *Datacenter) list(ctx context.Context) ([]registrar.Entry, error) {
 	// The permissions are checked before and after the list, because they may change during it.
 	if err := d.checkPermissions(ctx); err != nil {
 		return nil, err
@@ -71,18 +120,11 @@ func (d *Datacenter) List(ctx context.Context) ([]registrar.Entry, error) {
 	if err := d.checkPermissions(ctx); err != nil {
 		return nil, err
 	}
-
-	d.copied = nil
-	for _, e := range entries {
-		if e.Instance.ID != "" { // A refused instance counts too, because it may keep a copy.
-			d.copied = append(d.copied, e.Instance.DisplayService())
-		}
-	}
 	return entries, nil
 }
 
 func (d *Datacenter) checkPermissions(ctx context.Context) error {
-	servers, err := d.readInstances(ctx, serversService)
+	servers, _, err := d.readInstances(ctx, serversService)
 	if err != nil {
 		return err
 	}
@@ -100,7 +142,10 @@ func (d *Datacenter) chosenServices(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	spellings := map[string]string{} // by folded name
-	for _, name := range slices.Concat(d.copied, slices.Sorted(maps.Keys(catalog))) {
+	for service, copies := range d.copies {
+		spellings[service] = copies[0].DisplayService()
+	}
+	for _, name := range slices.Sorted(maps.Keys(catalog)) {
 		if d.Services.Match(name) {
 			spellings[registry.FoldName(name)] = name
 		}
@@ -130,7 +175,7 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 	if err := validateServiceName(service); err != nil {
 		return []registrar.Entry{refusal(service, err)}, nil
 	}
-	instances, err := d.readInstances(ctx, service)
+	instances, isFiltered, err := d.readInstances(ctx, service)
 	if err != nil {
 		return nil, err
 	}
@@ -147,7 +192,8 @@ func (d *Datacenter) listService(ctx context.Context, service string) ([]registr
 			entries = append(entries, i.entry(d.Owner))
 		}
 	}
-	return entries, nil
+	hidden, err := d.hiddenEntries(ctx, service, entries, isFiltered)
+	return append(entries, hidden...), err
 }
 
 // refusal returns an entry that says why a whole service is not copied.
@@ -162,17 +208,11 @@ func validateServiceName(service string) error {
 	return registry.ValidateNames(service, "any-id")
 }
 
-func (d *Datacenter) readInstances(ctx context.Context, service string) ([]instance, error) {
+func (d *Datacenter) readInstances(ctx context.Context, service string) (_ []instance, isFiltered bool, _ error) {
 	var instances []instance
 	header, err := d.Client.Get(ctx, "/v1/health/service/"+url.PathEscape(service)+consistent, &instances)
 	if errors.Is(err, remote.ErrToken) {
-		return nil, fmt.Errorf("%w; %w", err, errPermission)
+		return nil, false, fmt.Errorf("%w; %w", err, errPermission)
 	}
-	if err != nil {
-		return nil, err
-	}
-	if header.Get(filteredHeader) == "true" {
-		return nil, fmt.Errorf("instances of service %s are hidden by Consul ACLs; %w", service, errPermission)
-	}
-	return instances, nil
+	return instances, header.Get(filteredHeader) == "true", err
 }

@@ -1,17 +1,22 @@
 package consul
 
 import (
+	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/remote"
+	"github.com/musterhq/muster/registry"
 )
 
 // fakeConsul does what the real one in test/interop can't: it is newer, and changes during a list.
@@ -19,6 +24,7 @@ type fakeConsul struct {
 	mu        sync.Mutex
 	services  map[string]string // the response of health/service, by name
 	filtered  string            // the service with hidden instances
+	denied    string            // the path that is forbidden
 	afterRead func(path string)
 }
 
@@ -27,8 +33,15 @@ func (c *fakeConsul) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer c.mu.Unlock()
 	defer c.afterRead(r.URL.Path)
 	name, isService := strings.CutPrefix(r.URL.Path, "/v1/health/service/")
-	if !isService {
+	switch {
+	case r.URL.Path == "/v1/catalog/services":
 		_ = json.NewEncoder(w).Encode(c.services)
+		return
+	case r.URL.Path == c.denied:
+		w.WriteHeader(http.StatusForbidden)
+		return
+	case !isService:
+		w.WriteHeader(http.StatusNotFound)
 		return
 	}
 	if name == c.filtered {
@@ -56,7 +69,20 @@ func startFake(t *testing.T, web string) (*fakeConsul, *Datacenter) {
 		t.Fatal(err)
 	}
 	t.Cleanup(client.Close)
-	return fake, &Datacenter{Client: client, Owner: "consul:dc1", Services: auth.Patterns{"WE*", "consul"}}
+	return fake, restart(client)
+}
+
+// restart returns a datacenter that has not listed yet, and whose copies are those of the entries.
+func restart(client *remote.Client, entries ...registrar.Entry) *Datacenter {
+	return &Datacenter{
+		Client: client, Owner: "consul:dc1", Services: auth.Patterns{"WE*", "consul"},
+		Registered: func(context.Context) (copies []*registry.Instance, _ error) {
+			for _, e := range entries {
+				copies = append(copies, &e.Instance)
+			}
+			return copies, nil
+		},
+	}
 }
 
 func TestCopyOfAnInstance(t *testing.T) {
@@ -98,11 +124,6 @@ func TestListThatMayBeIncompleteIsAnError(t *testing.T) {
 		want   string
 	}{
 		"no permissions": {func(c *fakeConsul) { clear(c.services) }, "node:read"},
-		"a hidden node":  {func(c *fakeConsul) { c.filtered = "web" }, "node:read"},
-		"a hidden service": {func(c *fakeConsul) {
-			delete(c.services, "web")
-			c.filtered = "web"
-		}, "service:read"},
 		"permissions end during the list": {func(c *fakeConsul) {
 			c.afterRead = func(string) { clear(c.services) }
 		}, "node:read"},
@@ -135,17 +156,58 @@ func TestListThatMayBeIncompleteIsAnError(t *testing.T) {
 	}
 }
 
-// A refused instance may keep a copy, which a lost permission must not remove.
-func TestHiddenServiceWithOnlyRefusedInstancesIsAnError(t *testing.T) {
-	fake, datacenter := startFake(t, element(`"Port": 0`, ""))
-	if _, err := datacenter.List(t.Context()); err != nil {
+// keeps reports whether a refused entry keeps the copy of an earlier one.
+func keeps(entries []registrar.Entry, earlier registrar.Entry) bool {
+	return slices.ContainsFunc(entries, func(e registrar.Entry) bool { return e.Err != nil && e.Key() == earlier.Key() })
+}
+
+func TestCopyStaysWhileItsOriginalMayBeHidden(t *testing.T) {
+	for name, test := range map[string]struct {
+		filtered, denied string
+		stays            bool
+	}{
+		"the response is marked":    {filtered: "web", stays: true},
+		"the service is unreadable": {denied: "/v1/config/service-defaults/web", stays: true},
+		"the node is unreadable":    {denied: "/v1/coordinate/node/n", stays: true},
+		"the instance is gone":      {},
+	} {
+		// A refused instance counts too, because it may keep a copy.
+		for _, fields := range []string{`"Port": 1`, `"Port": 0`} {
+			fake, running := startFake(t, element(fields, ""))
+			before, err := running.List(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			fake.mu.Lock()
+			delete(fake.services, "web")
+			fake.filtered, fake.denied = test.filtered, test.denied
+			fake.mu.Unlock()
+
+			restarted := restart(running.Client, before...)
+			for n, d := range []*Datacenter{running, running, restarted, restarted} {
+				if entries, err := d.List(t.Context()); err != nil || keeps(entries, before[0]) != test.stays {
+					t.Errorf("%s, list %d: got %+v and %v, want that the copy stays: %t", name, n, entries, err, test.stays)
+				}
+			}
+		}
+	}
+}
+
+func TestRestartKeepsLiveCopiesWhileTheWholeCatalogIsHidden(t *testing.T) {
+	fake, running := startFake(t, element(`"Port": 1`, ""))
+	before, err := running.List(t.Context())
+	if err != nil {
 		t.Fatal(err)
 	}
 	fake.mu.Lock()
-	delete(fake.services, "web")
-	fake.filtered = "web"
+	clear(fake.services)
 	fake.mu.Unlock()
-	if _, err := datacenter.List(t.Context()); err == nil {
-		t.Error("got a list without the hidden service, want an error")
+
+	live, expired, notChosen := before[0], before[0], before[0]
+	expired.Instance.ID, expired.Instance.Expired = "expired", true
+	notChosen.Instance.Service = "other"
+	entries, err := restart(running.Client, live, expired, notChosen).List(t.Context())
+	if _, isStale := errors.AsType[*registrar.StaleError](err); !isStale || len(entries) != 1 || !keeps(entries, live) {
+		t.Errorf("got %+v and %v, want a stale list that keeps one copy", entries, err)
 	}
 }

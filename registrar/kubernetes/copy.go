@@ -2,6 +2,7 @@ package kubernetes
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strconv"
 
@@ -12,13 +13,19 @@ import (
 
 // endpointSlice has the fields of an EndpointSlice that a copy needs.
 type endpointSlice struct {
-	Metadata struct {
-		Name, Namespace string
-		Labels          map[string]string
-	}
+	Metadata    objectMetadata
 	AddressType string // IPv4, IPv6 or FQDN
 	Ports       []port
 	Endpoints   []endpoint
+
+	// [endpointSlice.choosePort] sets these fields.
+	port    int   // 0 if it is in doubt
+	portErr error // why the labels select no port
+}
+
+type objectMetadata struct {
+	Name, Namespace string
+	Labels          map[string]string
 }
 
 // port is a port of the Pods, with the name that it has in their Service.
@@ -42,6 +49,9 @@ type endpoint struct {
 // A Pod can be in several slices: behind two Services with the same label, and while it moves to
 // another slice. The first of the best entries wins.
 func (c *Cluster) entries(list []endpointSlice) []registrar.Entry {
+	for n := range list {
+		list[n].choosePort(c.portsInUse[list[n].service()])
+	}
 	preferIPv4(list)
 	// A Service for one version comes before one for all Pods, so that the copies have a version.
 	slices.SortStableFunc(list, func(a, b endpointSlice) int {
@@ -95,12 +105,11 @@ type podPort struct {
 }
 
 func (s *endpointSlice) podPort(pod endpoint) podPort {
-	number, _ := s.chosenPort() // A slice without a port is refused later.
 	return podPort{
 		service:   s.Metadata.Labels[serviceLabel],
 		namespace: s.Metadata.Namespace,
 		pod:       pod.TargetRef.Name,
-		port:      number,
+		port:      s.port,
 	}
 }
 
@@ -116,12 +125,12 @@ func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
 	if len(s.Endpoints) == 0 {
 		return nil // The slice of a Service without Pods has no ports either.
 	}
-	number, portErr := s.chosenPort()
-	if portErr != nil {
-		entries = append(entries, s.refusal(portErr))
-	} else if err := s.checkLabels(); err != nil {
-		// The Pods are copied in spite of an unknown label, because a typing error must not take a
-		// running service out of discovery.
+	// If their port is known, the Pods are copied in spite of a wrong label, because a typing error
+	// must not take a running service out of discovery.
+	if err := cmp.Or(s.portErr, s.checkLabels()); err != nil {
+		if s.portErr != nil && s.port != 0 {
+			err = fmt.Errorf("%w; its Pods are copied with the port that is already in use", err)
+		}
 		entries = append(entries, s.refusal(err))
 	}
 
@@ -129,14 +138,14 @@ func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
 		if pod.Conditions.Terminating || len(pod.Addresses) == 0 {
 			continue
 		}
-		if portErr == nil {
-			entries = append(entries, s.entry(owner, pod, number))
+		if s.portErr == nil || s.port != 0 {
+			entries = append(entries, s.entry(owner, pod, s.port))
 			continue
 		}
 
 		// The copy of the Pod stays if the Pod still has its port. Without any port, as after a wrong
 		// targetPort, only the address tells which copy that is.
-		refused := s.refusal(portErr)
+		refused := s.refusal(s.portErr)
 		refused.Health = pod.health()
 		for _, p := range s.Ports {
 			refused.Instance = s.entry(owner, pod, p.Port).Instance
@@ -168,10 +177,9 @@ func (s *endpointSlice) entry(owner string, pod endpoint, port int) registrar.En
 
 // refusal returns an entry that reports a wrong label of the slice's Service.
 func (s *endpointSlice) refusal(err error) registrar.Entry {
-	service := registry.FoldName(s.Metadata.Labels[serviceLabel])
 	return registrar.Entry{
 		Origin:   "Service " + s.serviceName(),
-		Instance: registry.Instance{Service: service, ID: s.serviceName()},
+		Instance: registry.Instance{Service: s.service(), ID: s.serviceName()},
 		Err:      err,
 	}
 }

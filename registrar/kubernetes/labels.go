@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/musterhq/muster/registry"
 )
 
 const (
@@ -16,8 +18,11 @@ const (
 	metadataPrefix = "muster.meta."
 )
 
-// chosenPort returns the port at which the Pods of a slice are called. It never guesses.
-func (s *endpointSlice) chosenPort() (int, error) {
+// service returns the folded name of the slice's service in Muster.
+func (s *endpointSlice) service() string { return registry.FoldName(s.Metadata.Labels[serviceLabel]) }
+
+// labeledPort returns the port that the labels of a slice select. It never guesses.
+func (s *endpointSlice) labeledPort() (int, error) {
 	if len(s.Ports) == 0 {
 		return 0, errors.New("no ports found for the Service's Pods; check the Service's ports and their targetPort")
 	}

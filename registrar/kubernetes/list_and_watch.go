@@ -1,6 +1,6 @@
 // Package kubernetes finds the Kubernetes Pods to register in Muster. A Pod qualifies if it backs a
-// Service with the muster.service label. The package reads only EndpointSlices, which inherit the
-// labels of their Service.
+// Service with the muster.service label. The package finds the Pods in EndpointSlices, which inherit
+// the labels of their Service. It reads Services only to report those whose slices do not.
 package kubernetes
 
 import (
@@ -9,12 +9,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net"
 	"time"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/remote"
+	"github.com/musterhq/muster/registry"
 )
 
 const (
@@ -46,6 +48,17 @@ type Cluster struct {
 	Client   *remote.Client
 	Owner    string        // of the copies
 	Services auth.Patterns // the values of the label muster.service that are copied
+	Log      *slog.Logger
+
+	// Registered returns the copies that are in Muster. With them, a sync that has restarted knows
+	// which ports are in use.
+	Registered func(context.Context) ([]*registry.Instance, error)
+
+	// portsInUse has the ports of the copies, by folded service name. It is nil before the first
+	// list. A service keeps its ports while it has no Pods.
+	portsInUse map[string][]int
+
+	selectorless selectorlessServices
 }
 
 // List implements [remote.Registry]. The request has no resourceVersion, so it gets the newest
@@ -62,7 +75,14 @@ func (c *Cluster) List(ctx context.Context) ([]registrar.Entry, error) {
 	if list.Items == nil { // An empty list has an empty array.
 		return nil, errors.New("source is not a Kubernetes API server: response is not an EndpointSlice list")
 	}
-	return c.entries(list.Items), nil
+	if c.portsInUse == nil {
+		if err := c.readPortsInUse(ctx); err != nil {
+			return nil, err
+		}
+	}
+	entries := c.entries(list.Items)
+	c.rememberPorts(list.Items)
+	return append(entries, c.selectorlessRefusals(ctx, list.Items)...), nil
 }
 
 // Watch implements [remote.Registry]. The watch begins at the newest state and not at a

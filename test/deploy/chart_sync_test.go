@@ -47,7 +47,7 @@ func (r *release) wantOnlyListAndWatch(t *testing.T) {
 	t.Helper()
 	got := r.run(t, `rights() { kubectl auth can-i --list --as system:serviceaccount:muster:$1 | tr -s ' ' | sort; }
 		comm -13 <(rights default) <(rights muster-sync)`)
-	if want := "endpointslices.discovery.k8s.io [] [] [list watch]\n"; got != want {
+	if want := "endpointslices.discovery.k8s.io [] [] [list watch]\nservices [] [] [list]\n"; got != want {
 		t.Errorf("beyond the permissions of each account, the sync has %q, want %q", got, want)
 	}
 }

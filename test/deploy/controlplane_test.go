@@ -73,7 +73,7 @@ func startKubernetes(t *testing.T) *kubernetes {
 	k.start(t, "kube-scheduler --kubeconfig kubeconfig --leader-elect=false --secure-port 0")
 	k.start(t, "kube-controller-manager --kubeconfig kubeconfig --leader-elect=false --secure-port 0 --controllers "+
 		"statefulset,endpointslice,disruption,serviceaccount,persistentvolume-binder,pvc-protection,garbagecollector,"+
-		"deployment,replicaset,serviceaccount-token,root-ca-cert-publisher "+
+		"deployment,replicaset,serviceaccount-token,root-ca-cert-publisher,endpointslicemirroring "+
 		"--service-account-private-key-file accounts.key --root-ca-file certificates/apiserver.crt")
 	return k
 }

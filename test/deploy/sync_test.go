@@ -31,6 +31,7 @@ func TestSyncKubernetes(t *testing.T) {
 	t.Run("two Services with the same port", s.testTwoServices)
 	t.Run("target ports", s.testTargetPorts)
 	t.Run("handwritten slice", s.testHandwrittenSlice)
+	t.Run("no selector", s.testServiceWithoutSelector)
 	t.Run("IPv4 and IPv6", s.testDualStack)
 	t.Run("long names", s.testLongNames)
 	t.Run("wrong CA", s.testWrongCA)
@@ -256,18 +257,19 @@ func (s *syncTest) testTargetPorts(t *testing.T) {
 	s.wantCopiesFor(time.Second, app, "10.1.0.1:8080 healthy", "10.1.0.2:8081 healthy")
 	s.wantWrites(app, 2)
 
-	// While the port is unclear, the copies follow their pods, also after a restart. A new pod has to wait.
+	// While the port is unclear, the copies follow their pods, also after a restart. A new pod gets the port in use.
 	s.restart()
 	app.addPod("c", ready, "10.1.0.3")
 	app.setReadiness("a", notReady)
-	s.awaitCopies(app, "10.1.0.1:8080 unhealthy", "10.1.0.2:8081 healthy")
+	s.awaitCopies(app, "10.1.0.1:8080 unhealthy", "10.1.0.2:8081 healthy", "10.1.0.3:8081 healthy")
 	app.removePod("a")
-	s.awaitCopies(app, "10.1.0.2:8081 healthy")
+	app.removePod("b")
+	s.awaitCopies(app, "10.1.0.3:8081 healthy")
 	app.patchService(`{"metadata": {"labels": {"muster.port": "htpt"}}}`)
 	s.awaitLog(t, "htpt")
-	s.wantCopiesFor(time.Second, app, "10.1.0.2:8081 healthy")
-	app.patchService(`{"metadata": {"labels": {"muster.port": "http"}}}`)
-	s.awaitCopies(app, "10.1.0.2:8081 healthy", "10.1.0.3:8081 healthy")
+	s.wantCopiesFor(time.Second, app, "10.1.0.3:8081 healthy")
+	app.patchService(`{"metadata": {"labels": {"muster.port": "admin"}}}`)
+	s.awaitCopies(app, "10.1.0.3:9090 healthy")
 
 	// The guide says that a second port does no harm if the label was there before.
 	app = s.copied(t, "pay-labelled")
@@ -285,6 +287,18 @@ func (s *syncTest) testHandwrittenSlice(t *testing.T) {
 		"addressType": "IPv4", "ports": [{"port": 5432}],
 		"endpoints": [{"addresses": ["10.2.0.1"]}, {"addresses": ["10.2.0.2"]}]}`)
 	s.awaitCopies(app, "10.2.0.1:5432 healthy", "10.2.0.2:5432 healthy")
+}
+
+// The slices of a Service without a selector do not inherit its labels (Kubernetes 93157).
+func (s *syncTest) testServiceWithoutSelector(t *testing.T) {
+	app := s.application(t, "pay-external")
+	app.send(http.MethodPost, servicesURL,
+		`{"metadata": {"name": "external", "labels": `+app.labels()+`}, "spec": {"ports": [{"port": 443}]}}`)
+	app.send(http.MethodPost, strings.Replace(servicesURL, "services", "endpoints", 1), `{"metadata": {"name": "external"},
+		"subsets": [{"addresses": [{"ip": "10.2.0.3"}], "ports": [{"port": 443}]}]}`)
+	s.awaitLog(t, "has no selector")
+	s.run(t, "kubectl label endpoints external muster.service="+app.name)
+	s.awaitCopies(app, "10.2.0.3:443 healthy")
 }
 
 // A pod with two addresses has one copy, which keeps its address (external-dns 1812).

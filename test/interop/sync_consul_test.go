@@ -174,6 +174,43 @@ func TestSyncConsulKeepsAnsweringThroughFailures(t *testing.T) {
 	awaitPorts(t, "web", "1 2")
 }
 
+// Consul does not mark the responses to anonymous requests as filtered (consul 12328).
+func TestSyncConsulKeepsWhatAnACLHidesAcrossARestart(t *testing.T) {
+	c := startConsul(t)
+	c.put(consulServer+"/v1/acl/token/00000000-0000-0000-0000-000000000002", `{"Policies": [{"Name": "sync"}]}`)
+	for name, start := range map[string]func() *process{
+		"with a token": func() *process { return c.startSync() },
+		"anonymous": func() *process {
+			return startProcess(t, nil, testcluster.Binary(t), "sync", "consul", "dc1", "--service", "*")
+		},
+	} {
+		for _, denial := range []string{`service "web" { policy = "deny" }`, `node "app1" { policy = "deny" }`} {
+			t.Log(name, denial)
+			c.register(`{"Name": "web", "Port": 1}`)
+			sync := start()
+			awaitPorts(t, "web", "1")
+			c.setRules(readServices, readNodes, denial)
+			awaitContains(t, "hidden by Consul ACLs", sync.output.String)
+			sync.kill()
+			sync = start()
+			awaitContains(t, "hidden by Consul ACLs", sync.output.String)
+
+			// What the token can see is still synced.
+			c.put(consulServer+"/v1/catalog/register",
+				`{"Node": "other", "Address": "127.0.0.8", "Service": {"Service": "db", "Port": 2}}`)
+			awaitPorts(t, "db", "2")
+			c.put(consulServer+"/v1/catalog/deregister", `{"Node": "other"}`)
+			awaitPorts(t, "db", "")
+			awaitPorts(t, "web", "1")
+
+			c.setRules(readServices, readNodes)
+			c.tellAgent("service/deregister/web")
+			awaitPorts(t, "web", "")
+			sync.kill()
+		}
+	}
+}
+
 func TestSyncConsulThatIsCutOffBringsNothingBack(t *testing.T) {
 	for _, verdict := range []string{"reject with tcp reset", "drop"} {
 		t.Run(verdict, func(t *testing.T) {

@@ -44,7 +44,7 @@ services:
   api: {type: ClusterIP, clusterIP: "", annotations: {}}
   dns: {type: ClusterIP, clusterIP: "", annotations: {}}
 
-# Copies the pods of Services with the label muster.service into this cluster. It may list and watch all EndpointSlices.
+# Copies the pods of Services with the label muster.service into this cluster. It may read all Services and EndpointSlices.
 sync:
   enabled: false
   name: local # The copies belong to the owner kubernetes:NAME.

@@ -3,10 +3,12 @@ package registration
 import (
 	"cmp"
 	"context"
+	"log/slog"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/registrar"
@@ -47,8 +49,8 @@ one copied from Consul.
 		// CONSUL_HTTP_ADDR is not used as the default, because during a migration it is changed to
 		// point at Muster.
 		defaultFrom: func() remote.Config { return remote.Config{URL: localConsul} },
-		open: func(client *remote.Client, owner string, services auth.Patterns) remote.Registry {
-			return &consul.Datacenter{Client: client, Owner: owner, Services: services}
+		open: func(c *remote.Client, owner *registrar.Owner, services auth.Patterns, _ *slog.Logger) remote.Registry {
+			return &consul.Datacenter{Client: c, Owner: owner.Name, Services: services, Registered: owner.Instances}
 		},
 	})
 }
@@ -72,8 +74,8 @@ kubernetes:NAME.
 A Pod is registered when it first becomes ready, marked unhealthy while it is not ready, and deregistered when it
 starts terminating.
 
-The Kubernetes token must be able to list and watch endpointslices. When running in a Pod, the command uses the Pod's
-service account. It does not read kubeconfig files.
+The Kubernetes token must be able to list and watch endpointslices, and to list services. When running in a Pod, the
+command uses the Pod's service account. It does not read kubeconfig files.
 ` + copyHelp,
 		Example: `  muster sync kubernetes prod
   kubectl label service payments muster.service=payments muster.meta.version=2.4
@@ -85,8 +87,10 @@ service account. It does not read kubeconfig files.
 		fromHelp:        "required when not running in a Pod",
 		defaultServices: auth.Patterns{auth.AllServices},
 		defaultFrom:     func() remote.Config { return kubernetes.InPod(p.Getenv) },
-		open: func(client *remote.Client, owner string, services auth.Patterns) remote.Registry {
-			return &kubernetes.Cluster{Client: client, Owner: owner, Services: services}
+		open: func(c *remote.Client, owner *registrar.Owner, services auth.Patterns, log *slog.Logger) remote.Registry {
+			return &kubernetes.Cluster{
+				Client: c, Owner: owner.Name, Services: services, Log: log, Registered: owner.Instances,
+			}
 		},
 	})
 }
@@ -97,7 +101,7 @@ type copySource struct {
 	servicesHelp, fromHelp string               // describe the defaults of --service and --from
 	defaultServices        auth.Patterns        // nil if --service is required
 	defaultFrom            func() remote.Config // the zero value if --from is required
-	open                   func(client *remote.Client, owner string, services auth.Patterns) remote.Registry
+	open                   func(*remote.Client, *registrar.Owner, auth.Patterns, *slog.Logger) remote.Registry
 }
 
 type copyFlags struct {
@@ -155,13 +159,20 @@ func (f *copyFlags) run(ctx context.Context, p *cli.Program, source copySource, 
 		return err
 	}
 	defer client.Close()
-	from := source.open(client, owner, f.services)
+	open := func(nodes *apiclient.Client, log *slog.Logger) remote.Registry {
+		return source.open(client, &registrar.Owner{Name: owner, Client: nodes}, f.services, log)
+	}
 
 	if f.dryRun {
+		nodes, err := p.Connection.Client()
+		if err != nil {
+			return err
+		}
+		from := open(nodes, f.log.NewLogger(p.Stderr))
 		return f.syncOnce(ctx, p, owner, from.List)
 	}
 	return f.syncUntilSignal(ctx, p, func(ctx context.Context, s runningSync) error {
-		return s.follow(ctx, owner, remote.Follow(from, s.log))
+		return s.follow(ctx, owner, remote.Follow(open(s.client, s.log), s.log))
 	})
 }
 
