@@ -1655,7 +1655,7 @@ components:
           description: Required for `ttl`. The check is `unhealthy` after this time without a report or a registration. 1s to 24h.
         port: {type: integer, minimum: 1, maximum: 65535, description: Not for `ttl`. The default is the port of the instance.}
         interval: {$ref: '#/components/schemas/Duration', description: 'Not for `ttl`. 1s to 24h, and 10s by default.'}
-        timeout: {$ref: '#/components/schemas/Duration', description: 'Not for `ttl`. At most the interval and 30s, and 2s by default.'}
+        timeout: {$ref: '#/components/schemas/Duration', description: 'Not for `ttl`. At most the interval and 30s, and 2s by default. A check from the Consul API may exceed its interval.'}
         rise: {type: integer, minimum: 1, maximum: 1000, description: Not for `ttl`. Consecutive successes required to become healthy. 1 by default.}
         fall:
           type: integer

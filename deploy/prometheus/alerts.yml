@@ -190,7 +190,7 @@ groups:
         expr: muster_sync_refused_entries > 0
         for: 3m
         labels: {severity: warning}
-        annotations: {summary: "Sync process {{ $labels.instance }} rejected some entries from its source and is not registering new instances for them. Check its log for the cause."}
+        annotations: {summary: "Sync process {{ $labels.instance }} rejected some entries from its source and may not be registering new instances for them. Check its log for the cause."}
       - alert: MusterSyncDown
         # The second part is for a job that has lost all targets, as when Kubernetes can't replace a pod. It ends after an hour.
         expr: |

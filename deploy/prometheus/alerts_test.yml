@@ -304,7 +304,7 @@ tests:
         eval_time: 4m
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
-            exp_annotations: {summary: "Sync process a rejected some entries from its source and is not registering new instances for them. Check its log for the cause."}
+            exp_annotations: {summary: "Sync process a rejected some entries from its source and may not be registering new instances for them. Check its log for the cause."}
 
   - name: one sync dies, the pod of one vanishes, and the pod of one is replaced
     interval: 1m
