@@ -31,11 +31,12 @@ func (s *syncTest) testTokenRotation(t *testing.T) {
 	s.awaitCopies(app)
 }
 
-// allow replaces the verbs of the sync's role, and waits until that has taken effect.
+// allow leaves the sync's role with some verbs for EndpointSlices, and waits until that has taken effect.
 func (s *syncTest) allow(t *testing.T, verbs ...string) {
 	t.Helper()
-	patch := fmt.Sprintf(`[{"op": "replace", "path": "/rules/0/verbs", "value": ["%s"]}]`, strings.Join(verbs, `", "`))
-	s.run(t, "kubectl patch clusterrole muster-sync --type json -p '"+patch+"'")
+	patch := fmt.Sprintf(`{"rules": [{"apiGroups": ["discovery.k8s.io"], "resources": ["endpointslices"],
+		"verbs": ["%s"]}]}`, strings.Join(verbs, `", "`))
+	s.run(t, "kubectl patch clusterrole muster-sync --type merge -p '"+patch+"'")
 	s.awaitOutput(t, "kubectl auth can-i --list --as system:serviceaccount:muster-sync:sync | grep endpointslices",
 		fmt.Sprint(verbs))
 }
@@ -54,7 +55,8 @@ func (s *syncTest) testMissingPermission(t *testing.T) {
 	s.wantCopiesFor(2*time.Second, app, "10.1.0.1:8080 healthy")
 
 	s.allow(t, "list", "watch")
-	s.awaitCopies(app)
+	s.awaitCopiesWithin(afterBackoff, app)
+	s.awaitLog(t, "failed to list Services")
 }
 
 func (s *syncTest) testMissingWatch(t *testing.T) {
@@ -111,7 +113,7 @@ func (s *syncTest) testOldWatch(t *testing.T) {
 	must(t, s.checkCopies(app, "10.1.0.1:8080 healthy"))
 
 	s.cutOff.Store(false)
-	s.awaitCopies(app, "10.1.0.2:8080 healthy")
+	s.awaitCopiesWithin(afterBackoff, app, "10.1.0.2:8080 healthy")
 }
 
 func (s *syncTest) testOutage(t *testing.T) {
@@ -126,7 +128,7 @@ func (s *syncTest) testOutage(t *testing.T) {
 	began := time.Now()
 	leaving.awaitEndpoints(0)
 	t.Logf("the controller has updated the slices after %d ms", time.Since(began).Milliseconds())
-	s.awaitCopies(leaving)
+	s.awaitCopiesWithin(afterBackoff, leaving)
 	must(t, s.checkCopies(staying, "10.1.0.1:8080 healthy"))
 	s.wantWrites(staying, 1)
 }

@@ -20,6 +20,9 @@ import (
 // promptly is so short that the periodic lists alone would be too late.
 const promptly = registrar.ListInterval * 6 / 10
 
+// afterBackoff is how long a sync may need to catch up after its requests have failed.
+const afterBackoff = registrar.ListInterval + promptly
+
 // The sync runs on a machine, as in the guide. The test is not parallel, because it needs the ports of TestChart.
 func TestSyncKubernetes(t *testing.T) {
 	s := startSync(t)

@@ -18,15 +18,14 @@ import (
 var (
 	olderVersion = []patch.SourceChange{{
 		File: "fsm/write_command.go",
-		Old:  "func (Write) MinVersion() int { return 1 }",
-		New: `func (w Write) MinVersion() int {
-	for _, op := range w.Operations {
+		Old:  "	return version\n",
+		New: `	for _, op := range w.Operations {
 		if _, ok := op.(operation.UpdateCheck); ok {
 			return ` + fmt.Sprint(fsm.CommandVersion+1) + `
 		}
 	}
-	return 1
-}`,
+	return version
+`,
 	}}
 	newerVersion = append([]patch.SourceChange{
 		raiseVersion("fsm/command.go", "CommandVersion"), raiseVersion("store/checkpoint/format.go", "format"),
