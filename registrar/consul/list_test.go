@@ -158,7 +158,9 @@ func TestListThatMayBeIncompleteIsAnError(t *testing.T) {
 
 // keeps reports whether a refused entry keeps the copy of an earlier one.
 func keeps(entries []registrar.Entry, earlier registrar.Entry) bool {
-	return slices.ContainsFunc(entries, func(e registrar.Entry) bool { return e.Err != nil && e.Key() == earlier.Key() })
+	return slices.ContainsFunc(entries, func(e registrar.Entry) bool {
+		return e.Err != nil && e.Key() == earlier.Key()
+	})
 }
 
 func TestCopyStaysWhileItsOriginalMayBeHidden(t *testing.T) {
@@ -186,7 +188,7 @@ func TestCopyStaysWhileItsOriginalMayBeHidden(t *testing.T) {
 			restarted := restart(running.Client, before...)
 			for n, d := range []*Datacenter{running, running, restarted, restarted} {
 				if entries, err := d.List(t.Context()); err != nil || keeps(entries, before[0]) != test.stays {
-					t.Errorf("%s, list %d: got %+v and %v, want that the copy stays: %t", name, n, entries, err, test.stays)
+					t.Errorf("%s, list %d: got %+v and %v, want kept: %t", name, n, entries, err, test.stays)
 				}
 			}
 		}

@@ -35,7 +35,7 @@ func (e *Engine) Follow(ctx context.Context, update func([]registrar.Entry, erro
 	for {
 		hasEvents, failure := f.sendList(ctx)
 		if ctx.Err() != nil {
-			return nil //nolint:nilerr // A source ends without an error when it is told to stop.
+			return nil
 		}
 		if failure != nil {
 			needsStream = true // The engine may return with another version of the API.

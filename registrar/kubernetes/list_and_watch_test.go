@@ -114,7 +114,8 @@ func TestNewPodsKeepThePortInUseWhileTheLabelsSelectNone(t *testing.T) {
 				got = append(got, e.Instance.Port)
 			}
 		}
-		if isRefused := len(entries) > len(got); err != nil || !slices.Equal(got, step.want) || isRefused != step.isRefused {
+		isRefused := len(entries) > len(got)
+		if err != nil || !slices.Equal(got, step.want) || isRefused != step.isRefused {
 			t.Errorf("step %d: got the ports %v in %d entries and %v, want %+v", n, got, len(entries), err, step)
 		}
 	}

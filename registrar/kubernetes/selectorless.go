@@ -11,7 +11,7 @@ import (
 
 const servicesPath = "/api/v1/services?labelSelector=" + serviceLabel
 
-var errNoSelector = errors.New("the Service has no selector, so Kubernetes creates no EndpointSlices with its labels; " +
+var errNoSelector = errors.New("the Service has no selector, so no EndpointSlice inherits its labels; " +
 	"put the muster.* labels on its EndpointSlices, or on its Endpoints if it has those")
 
 // selectorlessServices is what is known about the labeled Services without a selector.

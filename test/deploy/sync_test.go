@@ -297,7 +297,7 @@ func (s *syncTest) testServiceWithoutSelector(t *testing.T) {
 	app := s.application(t, "pay-external")
 	app.send(http.MethodPost, servicesURL,
 		`{"metadata": {"name": "external", "labels": `+app.labels()+`}, "spec": {"ports": [{"port": 443}]}}`)
-	app.send(http.MethodPost, strings.Replace(servicesURL, "services", "endpoints", 1), `{"metadata": {"name": "external"},
+	app.send(http.MethodPost, apiServer+"/api/v1/namespaces/default/endpoints", `{"metadata": {"name": "external"},
 		"subsets": [{"addresses": [{"ip": "10.2.0.3"}], "ports": [{"port": 443}]}]}`)
 	s.awaitLog(t, "has no selector")
 	s.run(t, "kubectl label endpoints external muster.service="+app.name)
