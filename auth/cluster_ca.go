@@ -22,6 +22,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // CAKeyFile is the file with the key of the CA. It is in the same directory as the CA's [CAFile].
@@ -179,7 +181,7 @@ func OpenCA(dir, cluster string) (*CA, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, err := os.ReadFile(keyPath)
+	key, err := textfile.ReadFile(keyPath)
 	if err != nil {
 		return nil, err
 	}
@@ -234,7 +236,7 @@ func (ca *CA) Issue(s Subject) (*x509.Certificate, error) {
 	validity := operatorValidity
 	files := []file{publicFile(CAFile, ca.trusted)}
 	if s.Role == RoleNode {
-		keys, err := os.ReadFile(filepath.Join(ca.dir, GossipKeysFile))
+		keys, err := textfile.ReadFile(filepath.Join(ca.dir, GossipKeysFile))
 		if err != nil {
 			return nil, err
 		}

@@ -24,7 +24,7 @@ func newGossipKey() []byte {
 func (d *NodeDir) parseGossipKeys(contents [][]byte) (*[][]byte, error) {
 	const advice = "generate a key with 'openssl rand -base64 32'"
 	var keys [][]byte
-	for n, line := range strings.Split(string(withoutBOM(contents[0])), "\n") {
+	for n, line := range strings.Split(string(contents[0]), "\n") {
 		key, err := base64.StdEncoding.DecodeString(strings.TrimSpace(line))
 		switch {
 		case err == nil && len(key) == 0: // The line is empty.

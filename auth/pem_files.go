@@ -9,12 +9,12 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/internal/durable"
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // OpenCAPool reads a file with the certificates of one or more CAs.
@@ -44,12 +44,12 @@ func parseKeyPair(dir string, certificate, key []byte) (*tls.Certificate, []*x50
 		return nil, nil, fmt.Errorf("certificate %s expired at %s; renew it, for example with 'muster tls issue'",
 			path, expiry.Format(time.RFC3339))
 	}
-	pair, err := tls.X509KeyPair(withoutBOM(certificate), withoutBOM(key))
+	pair, err := tls.X509KeyPair(certificate, key)
 	return &pair, chain, inFile(filepath.Join(dir, KeyFile), err)
 }
 
 func readCertificates(path string) ([]*x509.Certificate, error) {
-	text, err := os.ReadFile(path)
+	text, err := textfile.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 // refuse the other nodes.
 func parseCertificates(text []byte) (certificates []*x509.Certificate, err error) {
 	blocks := 0
-	for block, rest := pem.Decode(withoutBOM(text)); block != nil; block, rest = pem.Decode(rest) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		blocks++
 		if block.Type != "CERTIFICATE" {
 			continue // such as the key, if one file has both
@@ -79,18 +79,12 @@ func parseCertificates(text []byte) (certificates []*x509.Certificate, err error
 	return certificates, nil
 }
 
-// withoutBOM removes the byte order marks that some editors write.
-// Concatenated files can have several.
-func withoutBOM(text []byte) []byte {
-	return bytes.ReplaceAll(text, []byte("\uFEFF"), nil)
-}
-
 // certificateOfKey finds the certificate that belongs to a key in the PEM format, and returns it
 // with the parsed key. Both are nil if no certificate matches. A renewed CA has several
 // certificates with the same key; the result is the one that expires last.
 func certificateOfKey(candidates []*x509.Certificate, key []byte) (found *x509.Certificate, parsed crypto.PrivateKey) {
 	for _, c := range candidates {
-		pair, err := tls.X509KeyPair(encodeCertificates([]*x509.Certificate{c}), withoutBOM(key))
+		pair, err := tls.X509KeyPair(encodeCertificates([]*x509.Certificate{c}), key)
 		if err != nil {
 			continue
 		}

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // ReloadInterval is how often nodes and clients read their files again.
@@ -90,7 +92,7 @@ func (f *Files[T]) reloadError() string {
 func (f *Files[T]) load() (changed bool, err error) {
 	contents := make([][]byte, len(f.paths))
 	for n, path := range f.paths {
-		contents[n], err = os.ReadFile(path)
+		contents[n], err = textfile.ReadFile(path)
 		missingOptional := errors.Is(err, os.ErrNotExist) && slices.Contains(f.optional, path)
 		if err != nil && !missingOptional {
 			return false, err

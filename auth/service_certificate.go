@@ -10,12 +10,12 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -182,9 +182,9 @@ func (c *ServiceCertificate) Save(dir string) error { return writeFiles(dir, nil
 // nil if the files are missing, broken or expired. It returns an error if they are somebody else's,
 // so that they are not overwritten.
 func LoadServiceCertificate(dir, service string) (*ServiceCertificate, error) {
-	chain, _ := os.ReadFile(filepath.Join(dir, CertificateFile))
-	key, _ := os.ReadFile(filepath.Join(dir, KeyFile))
-	roots, _ := os.ReadFile(filepath.Join(dir, CAFile))
+	chain, _ := textfile.ReadFile(filepath.Join(dir, CertificateFile))
+	key, _ := textfile.ReadFile(filepath.Join(dir, KeyFile))
+	roots, _ := textfile.ReadFile(filepath.Join(dir, CAFile))
 
 	// A CA with a role is the CA of the cluster, so the directory belongs to that CA, a node or an
 	// operator.

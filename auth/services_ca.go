@@ -16,6 +16,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // The files of the services' CA. They are in the directory of the cluster's CA, and are optional in
@@ -149,8 +151,8 @@ func (ca *servicesCA) status() *ServicesStatus {
 
 // servicesFiles returns services.crt and services.key, in this order, or nil if both are missing.
 func (ca *CA) servicesFiles() ([]file, error) {
-	certificates, certificatesErr := os.ReadFile(filepath.Join(ca.dir, ServicesCAFile))
-	key, keyErr := os.ReadFile(filepath.Join(ca.dir, ServicesKeyFile))
+	certificates, certificatesErr := textfile.ReadFile(filepath.Join(ca.dir, ServicesCAFile))
+	key, keyErr := textfile.ReadFile(filepath.Join(ca.dir, ServicesKeyFile))
 	if errors.Is(certificatesErr, fs.ErrNotExist) && errors.Is(keyErr, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -4,7 +4,7 @@ import (
 	"encoding/json"
 	"slices"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // textFields are the fields whose values consist only of strings, even if YAML would read one as a

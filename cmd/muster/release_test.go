@@ -31,7 +31,7 @@ func TestPolicyAndSplit(t *testing.T) {
 	run(t, addr, "register payments --address 127.0.0.1 --port 1 --meta version=2.9").wantSuccess()
 	setFile("split: {2.10: 0}\ntimeout: 5s").wantSuccess()
 	setFile("").wantError(exitUsage, "single document")
-	setFile("retries: 1\n---\nretries: 2").wantError(exitUsage, "single document")
+	setFile("retries: 1\n---\nretries: 2").wantError(exitUsage, "line 3", "more than one YAML document")
 	setFile("retries: 1\nretries: 2").wantError(exitUsage, "retries")
 	setFile("timout: 1s").wantError(exitUsage, "timout: unknown field")
 	for _, wrong := range []string{"3", "3=", "3=-1", "3=NaN", "3=0.001", "3=101", "3=1 3=2", "3=60 4=60"} {

@@ -1,19 +1,19 @@
-// Package files reads instances and policies from YAML files, and applies them to the registry.
+// Package files reads instances and policies from YAML and JSON files, and applies them to the
+// registry.
 package files
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/musterhq/muster/api/strictjson"
+	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registry"
 )
@@ -47,24 +47,18 @@ func (s *Set) Add(name string, text []byte) error {
 		s.origins = map[string]string{}
 	}
 
-	p := parser{set: s, file: name}
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	empty := true
-	for {
-		var document yaml.Node
-		err := decoder.Decode(&document)
-		switch {
-		case errors.Is(err, io.EOF) && empty: // The command that should have written the file may have failed.
-			return fmt.Errorf("%s is empty: expected an owner field and at least one of instances or policies", name)
-		case errors.Is(err, io.EOF):
-			return errors.Join(p.errs...)
-		case err != nil:
-			return fmt.Errorf("%s: %w", name, err)
-		case document.Content[0].Tag != "!!null":
-			empty = false
-			p.document(document.Content[0])
-		}
+	documents, err := strictjson.Documents(text, textfile.Large)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
 	}
+	if len(documents) == 0 { // The command that should have written the file may have failed.
+		return fmt.Errorf("%s is empty: expected an owner field and at least one of instances or policies", name)
+	}
+	p := parser{set: s, file: name}
+	for _, document := range documents {
+		p.document(document)
+	}
+	return errors.Join(p.errs...)
 }
 
 // parser adds one file to a set, and collects its errors.
@@ -110,7 +104,7 @@ func (p *parser) document(n *yaml.Node) {
 
 func (p *parser) instance(owner string, n *yaml.Node) registrar.Entry {
 	var i registry.Instance
-	if _, ok := p.fields(n, instanceFields...); !ok || !p.check(n, decode(n, &i)) {
+	if !p.hasOnlyFields(n, instanceFields) || !p.check(n, decode(n, &i)) {
 		return registrar.Entry{}
 	}
 	if _, ok := i.Metadata[registrar.OwnerKey]; ok {
@@ -150,6 +144,18 @@ func (p *parser) fields(n *yaml.Node, known ...string) (fields map[string]yaml.N
 		}
 	}
 	return fields, ok
+}
+
+// hasOnlyFields is like [parser.fields], but saves the time of decoding a node whose keys are known.
+func (p *parser) hasOnlyFields(n *yaml.Node, known []string) bool {
+	ok := n.Kind == yaml.MappingNode
+	for pair := range slices.Chunk(n.Content, 2) {
+		ok = ok && slices.Contains(known, pair[0].Value)
+	}
+	if !ok {
+		_, ok = p.fields(n, known...)
+	}
+	return ok
 }
 
 // content returns the children of a node, which must be of the given kind, or be missing from the

@@ -11,7 +11,7 @@ require (
 	github.com/musterhq/muster v0.0.0
 	github.com/musterhq/muster/test v0.0.0
 	github.com/spiffe/go-spiffe/v2 v2.11.0
-	go.yaml.in/yaml/v3 v3.0.6
+	go.yaml.in/yaml/v4 v4.0.0
 	golang.org/x/net v0.65.0
 	golang.org/x/sys v0.51.0
 	google.golang.org/grpc v1.86.0

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/internal/concurrent"

@@ -1,19 +1,20 @@
 package cli
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
+
+	"github.com/musterhq/muster/api/strictjson"
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 const configFlag = "config"
 
-// configFile is a YAML file whose keys are names of settings.
+// configFile is a YAML or JSON file whose keys are names of settings.
 // It keeps scalars as they are written: 0123 stays 0123.
 type configFile struct {
 	path   string
@@ -33,7 +34,7 @@ func (p *Program) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 	if path == "" {
 		return &configFile{}, nil
 	}
-	text, err := ReadInput(path)
+	text, err := ReadInput(path, textfile.Small)
 	if err != nil {
 		return nil, Usagef("read configuration file: %w", err)
 	}
@@ -45,20 +46,9 @@ func (p *Program) readConfigFile(cmd *cobra.Command) (*configFile, error) {
 }
 
 func (c *configFile) parse(text []byte) error {
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	var document yaml.Node
-	switch err := decoder.Decode(&document); {
-	case errors.Is(err, io.EOF):
-		return nil
-	case err != nil:
+	root, err := strictjson.Document(text)
+	if root == nil {
 		return err
-	}
-	if err := decoder.Decode(new(yaml.Node)); !errors.Is(err, io.EOF) {
-		return errors.New("contains more than one YAML document")
-	}
-	root := document.Content[0]
-	if isNull(root) {
-		return nil
 	}
 	if root.Kind != yaml.MappingNode {
 		return fmt.Errorf(`line %d: expected settings such as "data-dir: /var/lib/muster"`, root.Line)

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -11,6 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 	"golang.org/x/term"
+
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // maxLinks is how many symbolic links Linux follows in a path.
@@ -81,14 +82,14 @@ func OpenInput(argument string) (*os.File, error) {
 	return file.Open(os.O_RDONLY)
 }
 
-// ReadInput reads all of an argument FILE, see [OpenInput].
-func ReadInput(argument string) ([]byte, error) {
+// ReadInput returns the text of an argument FILE; see [OpenInput] and [textfile.Read].
+func ReadInput(argument string, limit textfile.Limit) ([]byte, error) {
 	file, err := OpenInput(argument)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = file.Close() }()
-	return io.ReadAll(file)
+	return textfile.Read(file, limit)
 }
 
 // InputName returns the name of an argument FILE for messages.

@@ -4,12 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"os"
-
-	"go.yaml.in/yaml/v3"
 
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/api/strictjson"
 	"github.com/musterhq/muster/internal/client/sockets"
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 // packagedConfigPath is the configuration file of the node in the deb and rpm packages.
@@ -24,8 +23,10 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 		Advertised string `yaml:"advertise-http"`
 		TLSDir     string `yaml:"tls-dir"`
 	}
-	text, _ := os.ReadFile(settingsFile) // Without a valid file, the advice is only less exact.
-	_ = yaml.Unmarshal(text, &settings)
+	text, _ := textfile.ReadFile(settingsFile) // Without a valid file, the advice is only less exact.
+	if root, _ := strictjson.Document(text); root != nil {
+		_ = root.Decode(&settings)
+	}
 	address := cmp.Or(settings.Advertised, settings.Bound, apiclient.DefaultAddr)
 
 	const credentials = "credentials (an operator's --tls-dir, or both --ca-file and --token-file)"

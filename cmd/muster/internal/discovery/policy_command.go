@@ -1,24 +1,23 @@
 package discovery
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/strictjson"
 	"github.com/musterhq/muster/cmd/muster/internal/access"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registrar/files"
 	"github.com/musterhq/muster/registry"
 )
@@ -195,7 +194,7 @@ func hintDeletedAccess(ctx context.Context, p *cli.Program, service string, old 
 
 // readPolicyFile returns the normalized policy for a service from a file.
 func readPolicyFile(file, service string) (registry.Policy, error) {
-	text, err := cli.ReadInput(file)
+	text, err := cli.ReadInput(file, textfile.Small)
 	if err != nil {
 		return registry.Policy{}, err
 	}
@@ -217,14 +216,12 @@ func readPolicyFile(file, service string) (registry.Policy, error) {
 
 // documentAsJSON converts the only document of a YAML or JSON file.
 func documentAsJSON(text []byte) (json.RawMessage, error) {
-	var document yaml.Node
-	decoder := yaml.NewDecoder(bytes.NewReader(text))
-	if err := decoder.Decode(&document); err != nil && !errors.Is(err, io.EOF) {
+	root, err := strictjson.Document(text)
+	if err != nil {
 		return nil, err
 	}
-	hasFields := len(document.Content) > 0 && document.Content[0].Kind == yaml.MappingNode
-	if !hasFields || !errors.Is(decoder.Decode(new(yaml.Node)), io.EOF) {
+	if root == nil || root.Kind != yaml.MappingNode {
 		return nil, errors.New("must contain a single document with policy fields, such as 'timeout: 5s'")
 	}
-	return strictjson.FromYAML(&document)
+	return strictjson.FromYAML(root)
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cmd/muster/internal/access"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/files"
 	"github.com/musterhq/muster/registry"
@@ -135,7 +136,7 @@ func readFiles(arguments []string) (*files.Set, error) {
 		names, err := filesOf(argument)
 		errs = append(errs, err)
 		for _, name := range names {
-			text, err := cli.ReadInput(name)
+			text, err := cli.ReadInput(name, textfile.Large)
 			if err == nil {
 				err = set.Add(cli.InputName(name), text)
 			}
@@ -145,7 +146,7 @@ func readFiles(arguments []string) (*files.Set, error) {
 	return &set, errors.Join(errs...)
 }
 
-// filesOf returns the YAML files in a directory, or else the argument itself.
+// filesOf returns the YAML and JSON files in a directory, or else the argument itself.
 // It does not read subdirectories, because they may be for other clusters.
 func filesOf(argument string) (names []string, err error) {
 	if info, _ := os.Stat(argument); info == nil || !info.IsDir() {
@@ -153,7 +154,8 @@ func filesOf(argument string) (names []string, err error) {
 	}
 	entries, err := os.ReadDir(argument)
 	for _, e := range entries {
-		hasKnownExtension := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(e.Name()))
+		extension := strings.ToLower(filepath.Ext(e.Name()))
+		hasKnownExtension := slices.Contains([]string{".yaml", ".yml", ".json"}, extension)
 		isHidden := strings.HasPrefix(e.Name(), ".")
 		if hasKnownExtension && !isHidden {
 			names = append(names, filepath.Join(argument, e.Name()))
