@@ -31,6 +31,14 @@ type Files[T any] struct {
 	contents [][]byte // of the current value
 }
 
+// FileError means that a file with credentials is missing, unreadable or invalid. A later try may
+// succeed, because another program often delivers these files.
+type FileError struct{ Err error }
+
+func (e *FileError) Error() string { return e.Err.Error() }
+
+func (e *FileError) Unwrap() error { return e.Err }
+
 // openFiles reads the files. The function parse gets their contents in the order of the paths.
 func openFiles[T any](parse func(contents [][]byte) (*T, error), paths ...string) (*Files[T], error) {
 	return openWithOptional(parse, paths, nil)
@@ -43,7 +51,7 @@ func openWithOptional[T any](
 ) (*Files[T], error) {
 	f := &Files[T]{paths: slices.Concat(required, optional), optional: optional, parse: parse}
 	if _, err := f.load(); err != nil {
-		return nil, err
+		return nil, &FileError{Err: err}
 	}
 	for _, path := range f.paths {
 		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {

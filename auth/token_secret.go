@@ -6,6 +6,7 @@ import (
 	"crypto/subtle"
 	"encoding/hex"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -96,6 +97,9 @@ func ValidID(id string) bool {
 // OpenTokenFile reads a file that contains a secret.
 func OpenTokenFile(path string) (*Files[Secret], error) {
 	return openFiles(func(contents [][]byte) (*Secret, error) {
+		if len(contents[0]) == 0 {
+			return nil, fmt.Errorf("%s is empty; save the token in it", path)
+		}
 		secret, err := ParseSecret(string(contents[0]))
 		return &secret, inFile(path, err)
 	}, path)

@@ -33,7 +33,6 @@ func TestTLSMistakes(t *testing.T) {
 		"tls issue":                             "--node, --operator or --services is required",
 		"token revoke muster_SECRET":            "invalid token ID",
 		"services --token-file muster_SECRET":   "token secret",
-		"services --ca-file missing":            "CA certificate: open missing",
 		"server --data-dir d --token-file file": "has no effect",
 	} {
 		r := run(t, "", line)
@@ -44,6 +43,7 @@ func TestTLSMistakes(t *testing.T) {
 	if files, _ := os.ReadDir("."); len(files) > 0 {
 		t.Errorf("the mistakes have left %v", files)
 	}
+	run(t, "", "services --ca-file missing").wantError(exitFailed, "CA certificate: open missing")
 	run(t, "", "tls issue --node n1").wantError(exitFailed, "muster tls init")
 	run(t, "", "tls init --node n1").wantSuccess()
 	run(t, "", "tls init --node n2").wantError(exitFailed, "nothing was changed")

@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/registrar/process"
 	"github.com/musterhq/muster/registry"
 )
@@ -49,6 +50,10 @@ func Usagef(format string, args ...any) error {
 
 // ExitStatus returns the exit status for an error, which must not be nil.
 func ExitStatus(err error) int {
+	// A credential file may arrive later, and systemd does not restart our units after ExitUsage.
+	if _, ok := errors.AsType[*auth.FileError](err); ok {
+		return ExitFailed
+	}
 	if marked, ok := errors.AsType[*statusError](err); ok {
 		return marked.status
 	}
