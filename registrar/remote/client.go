@@ -10,12 +10,12 @@ import (
 	"net"
 	"net/http"
 	"net/url"
-	"os"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/textfile"
 )
 
 const (
@@ -168,14 +168,15 @@ func (c Config) readToken() (string, error) {
 	if c.TokenFile == "" {
 		return "", nil
 	}
-	text, err := os.ReadFile(c.TokenFile)
+	text, err := textfile.ReadFile(c.TokenFile)
 	if err != nil {
-		return "", fmt.Errorf("%w: read source token: %w", ErrToken, err)
+		return "", fmt.Errorf("%w: read source token: %w", ErrToken, &auth.FileError{Err: err})
 	}
 	// An empty file is an error, because an anonymous caller may see only a part of the registry.
 	words := strings.Fields(string(text))
 	if len(words) != 1 {
-		return "", fmt.Errorf("%w: %s must contain only the source token", ErrToken, c.TokenFile)
+		err := fmt.Errorf("%s must contain only the source token", c.TokenFile)
+		return "", fmt.Errorf("%w: %w", ErrToken, &auth.FileError{Err: err})
 	}
 	return words[0], nil
 }
