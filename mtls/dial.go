@@ -10,6 +10,8 @@ import (
 	"io"
 	"net"
 	"syscall"
+
+	"github.com/musterhq/muster/internal/escape"
 )
 
 // ErrRefused means that the access rules of a service do not allow the caller.
@@ -21,7 +23,8 @@ var ErrOtherIdentity = errors.New("instance presented the identity of a differen
 // Refusal returns an [ErrRefused]. The caller is "" if it has no identity.
 func Refusal(caller, service string) error {
 	caller = cmp.Or(caller, "a caller without an identity")
-	return fmt.Errorf("%w: %s is not allowed to call %s; see 'muster access %[3]s'", ErrRefused, caller, service)
+	return fmt.Errorf("%w: %s is not allowed to call %s; see '%s'",
+		ErrRefused, caller, service, escape.Command("muster access %s", service))
 }
 
 // The protocols that a caller offers besides muster/1.

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
 )
@@ -69,10 +70,11 @@ func CheckRulesOfFile(ctx context.Context, p *cli.Program, service string, old, 
 	if old.Enforced() {
 		return fmt.Errorf("%w: this file would stop enforcing the access rules of %s and allow any caller; "+
 			"nothing was changed; "+
-			"add 'enforce: true' to the file's access section, or run 'muster enforce %[2]s off' first",
-			fault.ErrConflict, service)
+			"add 'enforce: true' to the file's access section, or run '%s' first",
+			fault.ErrConflict, service, escape.Command("muster enforce %s off", service))
 	}
-	advice := fmt.Sprintf("first run 'muster allow %s CALLER...' and 'muster enforce %[1]s on --force'", service)
+	advice := fmt.Sprintf("first run '%s' and '%s'",
+		escape.Command("muster allow %s CALLER...", service), escape.Command("muster enforce %s on --force", service))
 	err := checkEnforceable(ctx, p, service, next, advice)
 	if errors.Is(err, registry.ErrServiceNotFound) {
 		return nil // Nobody calls it yet.
@@ -100,8 +102,8 @@ func checkEnforceable(
 		problems = append(problems, "these callers would be refused: "+firstFew(refused))
 	}
 	if len(problems) > 0 {
-		return fmt.Errorf("%w: %s; nothing was changed; see 'muster access %s', or %s",
-			fault.ErrConflict, strings.Join(problems, "; "), service, advice)
+		return fmt.Errorf("%w: %s; nothing was changed; see '%s', or %s",
+			fault.ErrConflict, strings.Join(problems, "; "), escape.Command("muster access %s", service), advice)
 	}
 	if period := time.Duration(access.Period); period > 0 && period < api.CallerRetention {
 		p.Hintf("warning: callers of %s have been tracked for only %s; "+
@@ -130,9 +132,9 @@ func instanceProblems(a *api.ServiceAccess) []string {
 		problems = append(problems, problem+firstFew(a.Expired))
 	}
 	if n := slices.IndexFunc(a.NotReported, isFromOtherSite); n >= 0 {
-		const problem = "instances synced from site %s use that site's access rules; " +
-			"run 'muster access %s' at that site"
-		problems = append(problems, fmt.Sprintf(problem, sitecopy.Site(a.NotReported[n]), a.Service))
+		const problem = "instances synced from site %s use that site's access rules; run '%s' at that site"
+		command := escape.Command("muster access %s", a.Service)
+		problems = append(problems, fmt.Sprintf(problem, sitecopy.Site(a.NotReported[n]), command))
 	}
 	return problems
 }

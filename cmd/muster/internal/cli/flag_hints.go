@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/escape"
 )
 
 // hintError is an error with advice for users of the command line.
@@ -34,9 +35,7 @@ func permissionHint(permission auth.Permission, service string) string {
 		return " (pass --tls-dir to use an operator certificate, or create a token with --operator)"
 	case service == "":
 		return fmt.Sprintf(" (pass --%s)", permission)
-	case service == auth.AllServices:
-		return fmt.Sprintf(" (pass --%s '*')", permission)
 	default:
-		return fmt.Sprintf(" (pass --%s %s)", permission, service)
+		return fmt.Sprintf(" (pass --%s %s)", permission, escape.Word(service))
 	}
 }

@@ -27,7 +27,8 @@ func (p *Program) RecentCalls(ctx context.Context, service string) []api.Service
 	hasNoProblem := func(s api.ServiceCalls) bool { return s.Problem() == "" }
 	failing := slices.DeleteFunc(slices.Clone(list.Services), hasNoProblem)
 	if len(failing) == 1 {
-		p.Hintf("%s: %s; see 'muster calls %[1]s'", failing[0].Service, escape.Line(failing[0].Problem()))
+		p.Hintf("%s: %s; see '%s'", failing[0].Service, escape.Line(failing[0].Problem()),
+			escape.Command("muster calls %s", failing[0].Service))
 	} else if len(failing) > 1 {
 		p.Hintf("%d services have failing calls or failing instances; see 'muster calls'", len(failing))
 	}

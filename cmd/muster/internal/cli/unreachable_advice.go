@@ -8,6 +8,7 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/strictjson"
 	"github.com/musterhq/muster/internal/client/sockets"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/textfile"
 )
 
@@ -34,16 +35,17 @@ func unreachableAdvice(settingsFile string, listening []netip.AddrPort) string {
 	switch {
 	case settings.TLSDir != "":
 		return fmt.Sprintf("the node on this machine requires TLS; use --addr %s with %s; if that fails, %s",
-			address, credentials, status)
+			escape.Word(address), credentials, status)
 	case address != apiclient.DefaultAddr:
-		return fmt.Sprintf("a node is configured on this machine; use --addr %s; if that fails, %s", address, status)
+		return fmt.Sprintf("a node is configured on this machine; use --addr %s; if that fails, %s",
+			escape.Word(address), status)
 	}
 	defaultPort := netip.MustParseAddrPort(apiclient.DefaultAddr).Port()
 	for _, l := range listening {
 		coversDefault := l.String() == apiclient.DefaultAddr || l.Addr().IsUnspecified()
 		if l.Port() == defaultPort && !coversDefault {
 			return fmt.Sprintf("a node appears to be running on this machine; use --addr %s; "+
-				"if it has TLS enabled, you also need %s", l, credentials)
+				"if it has TLS enabled, you also need %s", escape.Word(l.String()), credentials)
 		}
 	}
 	if text != nil {

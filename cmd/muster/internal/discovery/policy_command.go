@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/api/strictjson"
 	"github.com/musterhq/muster/cmd/muster/internal/access"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registrar/files"
 	"github.com/musterhq/muster/registry"
@@ -134,7 +135,8 @@ func replacePolicy(ctx context.Context, p *cli.Program, service, file string) er
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.PolicyResponse]) string {
 			hintReplacedSplit(p, s, r.Body.Split)
 			if fromFile.Split == nil && len(next.Split) > 0 {
-				p.Hintf("the split %s was kept; to remove it, run 'muster split %s --clear'", next.Split, service)
+				p.Hintf("the split %s was kept; to remove it, run '%s'",
+					next.Split, escape.Command("muster split %s --clear", service))
 			}
 			p.HintIneffectiveShares(s, r.Body.Split)
 			if old, now := s.Policy.Access, r.Body.Access; old.String() != now.String() {
@@ -158,7 +160,8 @@ func deletePolicy(ctx context.Context, p *cli.Program, service string) error {
 		return cli.Send(ctx, p, call, func(r apiclient.Response[api.DeregisterResponse]) string {
 			hintReplacedSplit(p, s, nil)
 			if s.Policy.RolloutDuration() > 0 {
-				p.Hintf("automatic rollouts are still enabled; turn them off with 'muster rollout disable %s'", service)
+				p.Hintf("automatic rollouts are still enabled; turn them off with '%s'",
+					escape.Command("muster rollout disable %s", service))
 			}
 			if s.Policy.Access != nil {
 				hintDeletedAccess(ctx, p, service, s.Policy.Access)
@@ -183,8 +186,8 @@ func hintDeletedAccess(ctx context.Context, p *cli.Program, service string, old 
 	switch {
 	case old.Enforced():
 		p.Hintf("the access rules (%s) were not removed: enforced rules cannot be deleted; "+
-			"to allow all callers, run 'muster enforce %s off'",
-			old, service)
+			"to allow all callers, run '%s'",
+			old, escape.Command("muster enforce %s off", service))
 	case mayBeOperator(ctx, p):
 		p.Hintf("warning: the access rules (%s) were removed", old)
 	default:

@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/escape"
 )
 
 // minVoters is the smallest number of voters with which a cluster survives the loss of one.
@@ -33,7 +34,8 @@ func (s *survey) checkReachability() (f findings) {
 		switch {
 		case wasStopped && !tlsFails:
 			f.add(Failed, n.ID, n.ID+" was stopped",
-				"Start the node. If it is no longer needed, run 'muster cluster remove "+n.ID+"'.")
+				"Start the node. If it is no longer needed, run '"+
+					escape.Command("muster cluster remove %s", n.ID)+"'.")
 		case unreachable && tlsFails:
 			message := fmt.Sprintf("%s is running at %s, but the TLS connection failed: %v", n.ID, n.HTTP, n.directErr)
 			f.add(Failed, n.ID, message, tlsAdvice)
@@ -62,7 +64,8 @@ func (s *survey) checkReachability() (f findings) {
 		case s.cluster.ID != "":
 			f.add(Failed, seed.self.ID,
 				fmt.Sprintf("%s at %s is not a member of cluster %s", seed.self.ID, seed.address, s.cluster.ID),
-				"Correct --addr, or run 'muster cluster --addr "+seed.address+"' to see the state of this node.")
+				"Correct --addr, or run '"+escape.Command("muster cluster --addr %s", seed.address)+
+					"' to see the state of this node.")
 		}
 	}
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/escape"
 )
 
 // How long before its expiry a CA, a certificate or a token causes a warning. A CA gets the most
@@ -164,7 +165,8 @@ func (s *survey) checkTokens() (f findings) {
 		if !covered && time.Now().Before(t.ExpiresAt) {
 			date := t.ExpiresAt.Local().Format(time.DateTime)
 			f.add(Warning, "", fmt.Sprintf("token %s for %s expires at %s", t.ID, t.Name, date),
-				"Create a new token with 'muster token create "+t.Name+"' and deploy it to the client.")
+				"Create a new token with '"+escape.Command("muster token create %s", t.Name)+
+					"' and deploy it to the client.")
 		}
 	}
 	return f.orOK("no tokens need to be replaced in the next 7 days")

@@ -48,9 +48,9 @@ func (s *survey) checkInstances() (f findings) {
 	}
 	if len(down) > 0 {
 		f.add(Warning, "", "services with no healthy instances: "+listOf(down),
-			fmt.Sprintf("Run 'muster why %s' to find the cause. Calls may still succeed: "+
+			fmt.Sprintf("Run '%s' to find the cause. Calls may still succeed: "+
 				"if the leases have merely expired, proxies and SDK clients keep using the last known instances.",
-				down[0]))
+				escape.Command("muster why %s", down[0])))
 	}
 	return f.orOK("every registered service has a healthy instance or is in maintenance")
 }
@@ -88,7 +88,7 @@ func (s *survey) checkCalls() (f findings) {
 	for _, service := range s.calls.Services {
 		if problem := service.Problem(); problem != "" {
 			f.add(Warning, "", service.Service+": "+escape.Line(problem),
-				fmt.Sprintf("Run 'muster calls %s' for details.", service.Service))
+				fmt.Sprintf("Run '%s' for details.", escape.Command("muster calls %s", service.Service)))
 		}
 	}
 	if more := len(f) - maxNamedServices; more > 0 {
@@ -123,7 +123,8 @@ func (s *survey) checkSplits() (f findings) {
 			message := fmt.Sprintf("%s: the traffic split (%s) has not changed for %.0f hours",
 				p.Service, p.Split, age.Hours())
 			f.add(Warning, "", message,
-				fmt.Sprintf("Finish the release, then remove the split with 'muster split %s --clear'.", p.Service))
+				fmt.Sprintf("Finish the release, then remove the split with '%s'.",
+					escape.Command("muster split %s --clear", p.Service)))
 		}
 		report := func(problem, advice string) {
 			if problem != "" {
@@ -162,17 +163,17 @@ func rolloutProblem(p *registry.Policy, all []*registry.Instance, running api.Ro
 	case len(rejected) > 0 && !slices.ContainsFunc(healthy, isUsable):
 		const problem = "no other version is healthy, so all traffic is going to a rejected version: "
 		return problem + strings.Join(rejected, ", "),
-			fmt.Sprintf("Deploy an accepted version or a fix. If the rollback was a mistake, "+
-				"run 'muster rollout promote %s VERSION'.", p.Service)
+			fmt.Sprintf("Deploy an accepted version or a fix. If the rollback was a mistake, run '%s'.",
+				escape.Command("muster rollout promote %s VERSION", p.Service))
 	case running.Progress != nil && running.Warning != "" && age > p.RolloutDuration():
 		return fmt.Sprintf("the rollout of version %s is still undecided after %s: %s",
 				running.Version, registry.Duration(age.Round(time.Second)), running.Warning),
-			fmt.Sprintf("Run 'muster why %s' to see what happened to the instances.", p.Service)
+			fmt.Sprintf("Run '%s' to see what happened to the instances.", escape.Command("muster why %s", p.Service))
 	case len(accepted) > 1 && p.Rollouts.Running() == nil:
 		return "no rollout is running, but several accepted versions are serving traffic: " +
 				strings.Join(accepted, ", "),
 			fmt.Sprintf("Unless a deployment is in progress, stop the instances of the unwanted version, "+
-				"or reject it with 'muster rollout abort %s VERSION'.", p.Service)
+				"or reject it with '%s'.", escape.Command("muster rollout abort %s VERSION", p.Service))
 	}
 	return "", ""
 }
@@ -197,7 +198,7 @@ func rejectedInstances(p *registry.Policy, instances []*registry.Instance) (prob
 	}
 	return "instances of a rejected version are running but receive no traffic: " + listOf(names),
 		fmt.Sprintf("Stop these instances, or redeploy them with a working version. If the rollback was a "+
-			"mistake, run 'muster rollout retry %s %s'.", p.Service, escape.Line(version))
+			"mistake, run '%s'.", escape.Command("muster rollout retry %s %s", p.Service, version))
 }
 
 // versionProblem returns empty strings unless running instances escape the automatic rollouts of their

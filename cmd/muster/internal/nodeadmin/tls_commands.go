@@ -14,6 +14,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/escape"
 )
 
 // TLS returns the command 'muster tls'.
@@ -196,7 +197,7 @@ when you rotate the CA that signs service certificates. The flag itself does not
 			for _, s := range subjects {
 				certificate, err := ca.Issue(s)
 				if errors.Is(err, auth.ErrHostsRequired) {
-					return fmt.Errorf("%w; use --node %s=HOST", err, s.Name)
+					return fmt.Errorf("%w; use --node %s", err, escape.Word(s.Name+"=HOST"))
 				}
 				if err != nil {
 					return err

@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/internal/durable"
+	"github.com/musterhq/muster/internal/escape"
 )
 
 // devTLSDir is the CA directory of 'muster dev --secure'. It has what 'muster tls init' writes.
@@ -93,5 +94,5 @@ docs/guides/mutual-tls.md for an example. To allow the shop service to call hell
 
   muster allow hello shop --tls-dir %[5]s
   muster access hello
-`, first, last, d.file(auth.CAFile), d.tokenFile(), d.operator())
+`, first, last, escape.Word(d.file(auth.CAFile)), escape.Word(d.tokenFile()), escape.Word(d.operator()))
 }

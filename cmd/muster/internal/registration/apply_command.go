@@ -14,6 +14,7 @@ import (
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cmd/muster/internal/access"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/textfile"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/files"
@@ -108,13 +109,14 @@ func explainConflicts(conflicts []files.Conflict) error {
 // howToTakeOver returns indented lines that explain how an entry can replace the instance it
 // conflicts with.
 func howToTakeOver(c files.Conflict) []string {
-	deregister := fmt.Sprintf("run 'muster deregister %s %s', then run 'muster apply' again",
-		c.Other.Service, c.Other.ID)
+	deregister := fmt.Sprintf("run '%s', then run 'muster apply' again",
+		escape.Command("muster deregister %s %s", c.Other.Service, c.Other.ID))
 	if c.Other.Lease != nil {
 		return []string{"  to take over this instance, stop the process that sends its heartbeats, " + deregister}
 	}
-	withoutGap := fmt.Sprintf("rerun the original 'muster register' command with --meta %s=%s, "+
-		"then run 'muster apply' again", registrar.OwnerKey, c.Entry.Instance.Metadata[registrar.OwnerKey])
+	owner := registrar.OwnerKey + "=" + c.Entry.Instance.Metadata[registrar.OwnerKey]
+	withoutGap := fmt.Sprintf("rerun the original 'muster register' command with --meta %s, "+
+		"then run 'muster apply' again", escape.Word(owner))
 	if c.IsBetweenFiles() {
 		withoutGap = "remove the instance from the file that currently owns it, " +
 			"then apply both files together with --prune"

@@ -19,8 +19,8 @@ type rejectedError string
 func (e rejectedError) Error() string { return string(e) }
 
 func rejection(r api.Rollout) error {
-	hint := fmt.Sprintf("to try this version again, run 'muster rollout retry %s %s'", r.Service, r.Version)
-	return rejectedError(Verdict(r) + paragraph(hint))
+	retry := escape.Command("muster rollout retry %s %s", r.Service, r.Version)
+	return rejectedError(Verdict(r) + paragraph("to try this version again, run '"+retry+"'"))
 }
 
 // withExitStatus reserves [cli.ExitFailed] for a rejected version, because a deploy script stops
@@ -59,9 +59,8 @@ func withWaiter(p *cli.Program, service, instance string, wait func(verdict.Wait
 	}
 	err = wait(waiter)
 	if errors.Is(err, verdict.ErrNoInstance) {
-		const format = "no %s appeared within %s; see 'muster why %s', " +
-			"or increase --timeout if the instances are slow to start"
-		return fmt.Errorf(format, instance, registry.Duration(waiter.Timeout), service)
+		const format = "no %s appeared within %s; see '%s', or increase --timeout if the instances are slow to start"
+		return fmt.Errorf(format, instance, registry.Duration(waiter.Timeout), escape.Command("muster why %s", service))
 	}
 	return err
 }

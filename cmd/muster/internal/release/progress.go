@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"os"
+	"regexp"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -142,10 +143,13 @@ func Verdict(r api.Rollout) string {
 	return paragraph(fmt.Sprintf("%s %s was %s:", r.Service, r.Version, verdict)) + "  " + paragraph(r.Message)
 }
 
+// wordOrCommand matches what [paragraph] keeps in one line. A command must work when it is pasted.
+var wordOrCommand = regexp.MustCompile(`'muster .*'\S*|\S+`)
+
 // paragraph escapes a text, and breaks it into lines between its words.
 func paragraph(text string) string {
 	var lines, line string
-	for word := range strings.FieldsSeq(escape.Line(text)) {
+	for _, word := range wordOrCommand.FindAllString(escape.Line(text), -1) {
 		switch {
 		case line == "":
 			line = word

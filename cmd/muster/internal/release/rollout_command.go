@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/registry"
 )
@@ -61,7 +62,8 @@ The command sets auto_rollout in the service's policy. It fails if the service h
 				}
 				hintBeforeEnabling(p, s)
 				err := setAutoRollout(cmd.Context(), p, s.Policy, duration, showEnabled)
-				return cli.HintIf(err, fault.ErrConflict, "run 'muster split "+s.Policy.Service+" --clear'")
+				clearSplit := escape.Command("muster split %s --clear", s.Policy.Service)
+				return cli.HintIf(err, fault.ErrConflict, "run '"+clearSplit+"'")
 			})
 		},
 	}
@@ -83,7 +85,8 @@ func hintBeforeEnabling(p *cli.Program, s cli.Service) {
 			"register them with --meta version=VERSION")
 	case len(s.Healthy) > 1 && s.Policy.RolloutDuration() == 0 && len(s.Policy.Split) == 0:
 		p.Hintf("warning: %d versions are running, and all of them will become the baseline; "+
-			"to reject a version, run 'muster rollout abort %s VERSION'", len(s.Healthy), s.Policy.Service)
+			"to reject a version, run '%s'",
+			len(s.Healthy), escape.Command("muster rollout abort %s VERSION", s.Policy.Service))
 	}
 }
 

@@ -162,7 +162,8 @@ func showSplit(ctx context.Context, p *cli.Program, s cli.Service) error {
 		rows = append(rows, row)
 	}
 	if s.Policy.RolloutDuration() > 0 {
-		p.Hintf("the split is managed by automatic rollouts; see 'muster rollout status %s'", s.Policy.Service)
+		p.Hintf("the split is managed by automatic rollouts; see '%s'",
+			escape.Command("muster rollout status %s", s.Policy.Service))
 	}
 	p.HintIneffectiveShares(s, split)
 	return p.Print(s.Policy, cli.NarrowTable(header, rows, "VERSION"))
