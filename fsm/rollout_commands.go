@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/codec"
 )
@@ -92,8 +93,9 @@ func (r RolloutChange) change(s serviceRollouts) error {
 // rollouts are disabled, and otherwise [registry.ErrRolloutNotFound].
 func FindRollout(service string, policy *registry.Policy, version string) (*registry.Rollout, error) {
 	if policy.RolloutDuration() == 0 {
-		const format = "%w: automatic rollouts are disabled for %s; enable them with 'muster rollout enable %[2]s'"
-		return nil, fmt.Errorf(format, registry.ErrPolicyNotFound, service)
+		const format = "%w: automatic rollouts are disabled for %s; enable them with '%s'"
+		enable := escape.Command("muster rollout enable %s", service)
+		return nil, fmt.Errorf(format, registry.ErrPolicyNotFound, service, enable)
 	}
 	record := policy.Rollouts.Latest()
 	metadata := "'version'"

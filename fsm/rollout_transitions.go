@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
@@ -247,8 +248,8 @@ func (s serviceRollouts) checkDisable() error {
 	for _, version := range s.versions().Running() {
 		if s.rollouts().IsRejected(version) {
 			return fmt.Errorf("%w: cannot disable automatic rollouts for %s while the rejected version %s is running; "+
-				"stop its instances, or accept it with 'muster rollout promote %[2]s %[3]s'",
-				fault.ErrConflict, s.name, version)
+				"stop its instances, or accept it with '%s'",
+				fault.ErrConflict, s.name, version, escape.Command("muster rollout promote %s %s", s.name, version))
 		}
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/api/fault"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -17,9 +18,9 @@ func (t *txn) checkSplit(old, next *registry.Policy) error {
 	switch {
 	case next.RolloutDuration() > 0 && old.RolloutDuration() > 0:
 		return fmt.Errorf("%w: cannot set a split for %s while automatic rollouts are enabled; "+
-			"run 'muster rollout disable %[2]s' first, "+
-			"or use 'muster rollout abort %[2]s VERSION' to stop sending traffic to a version",
-			fault.ErrConflict, next.Service)
+			"run '%s' first, or use '%s' to stop sending traffic to a version",
+			fault.ErrConflict, next.Service, escape.Command("muster rollout disable %s", next.Service),
+			escape.Command("muster rollout abort %s VERSION", next.Service))
 	case next.RolloutDuration() > 0:
 		return fmt.Errorf("%w: %s cannot use automatic rollouts while it has a split (%s); "+
 			"stop any instances that should not receive traffic, then clear the split",

@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/cluster/rpc"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -97,8 +98,8 @@ func (p progress) describeObstacle(r *api.Rollout) string {
 	if p.Canary.Calls > 0 && p.Baseline.Calls == 0 {
 		side = "baseline"
 	}
-	promote := fmt.Sprintf("to accept the canary without a comparison, run 'muster rollout promote %s %s'",
-		r.Service, r.Version)
+	promote := fmt.Sprintf("to accept the canary without a comparison, run '%s'",
+		escape.Command("muster rollout promote %s %s", r.Service, r.Version))
 	switch p.Obstacle {
 	case missingCounts:
 		return "the verdict is delayed because a node is not responding with its call counts"
