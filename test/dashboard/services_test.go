@@ -26,7 +26,7 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 	b.open(node)
 	b.await("h1", `^Nothing is registered yet\.$`)
 	b.await("header", `Cluster dc1 · \w{6} Live from n1 \?$`) // An insecure cluster has no user.
-	b.await("#curl code", "^curl 'http")
+	b.await("#curl code", "^curl '?http")
 	b.inspect("state-empty")
 
 	const name = "team/payments"

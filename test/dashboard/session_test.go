@@ -147,7 +147,7 @@ func TestSignInAndOut(t *testing.T) {
 	b.signIn(token.Secret)
 	b.await("h1", "^payments all 2 instances available$")
 	b.await("#user", "^Signed in as shop$")
-	b.await("#curl code", `^echo "Authorization: Bearer \$MUSTER_TOKEN" \| curl -H @- 'https://`)
+	b.await("#curl code", `^echo "Authorization: Bearer \$MUSTER_TOKEN" \| curl -H @- '?https://`)
 	b.click(".switch")
 	b.press(kb.Enter)
 	b.openEvent("entered maintenance")

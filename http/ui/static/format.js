@@ -15,6 +15,13 @@ export const figure = n => n < 0.1 ? '<0.1' : number(n < 10 ? n : Math.round(n))
 /** Formats a share from 0 to 1. */
 export const percent = share => share > 0 && share < 0.001 ? '<0.1%' : `${number(share * 100)}%`;
 
+/** Quotes text for a POSIX shell, if it needs that. It has the rule of escape.Word in Go. */
+export const shellWord = text => /^[\w@%+:,./-][\w@%+:,./=-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+
+/** Joins the arguments of a muster command. If one begins with a hyphen, -- keeps it from being taken for a flag. */
+export const shellArguments = (...values) =>
+  [...values.some(value => value.startsWith('-')) ? ['--'] : [], ...values.map(shellWord)].join(' ');
+
 /** Compares names so that p2 precedes p10. */
 export const compareNames = new Intl.Collator('en', {numeric: true}).compare;
 

@@ -8,7 +8,7 @@ import {
 import {earliest, isFailing, outages, problemsOf, summarizeAll, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {feed, sinceYesterday} from './feed.js';
-import {HOUR, MINUTE, clock, compareNames, count, distinct, duration, list, number} from './format.js';
+import {HOUR, MINUTE, clock, compareNames, count, distinct, duration, list, number, shellWord} from './format.js';
 import {PERIODS, pollEvents} from './history.js';
 import {callsWarning, readLimit} from './notices.js';
 import {MEASURES, axisFor, currentPoint, plotCells, seriesProblem} from './plots.js';
@@ -288,7 +288,7 @@ function firstSteps() {
   const node = url('..').replace(/\/$/, '');
   return message('Nothing is registered yet.',
     h('p', {}, 'Start any application with muster run to register it on startup and deregister it on exit:'),
-    command(`muster run hello --addr ${node} --port 8000 -- python3 -m http.server 8000`),
+    command(`muster run hello --addr ${shellWord(node)} --port 8000 -- python3 -m http.server 8000`),
     h('p', {}, 'Or register over HTTP:'),
     command(`${curl('services/hello/instances/h1', '-X PUT ')} -d '{"address": "127.0.0.1", "port": 8000}'`),
     h('p', {class: 'wait'}, mark('unknown'), 'Waiting for the first instance. It will appear here within a second of registering.'),

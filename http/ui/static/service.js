@@ -11,8 +11,10 @@ import {
 } from './diagnosis.js';
 import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
 import {feed} from './feed.js';
-import {HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, percent, subject}
-  from './format.js';
+import {
+  HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, percent, shellArguments,
+  subject,
+} from './format.js';
 import {callsWarning, noPermission} from './notices.js';
 import {servicePlots} from './plots.js';
 import {policyOf} from './policy.js';
@@ -276,7 +278,7 @@ function details({service, id, tags, metadata = {}, lease, reported, maintenance
     ['Reported', reported && [reported.status, reported.output && ': ' + reported.output]],
     ['Maintenance', maintenance.reason],
     ...checks.map(check => [`Check ${check.name}`, describe(check)]),
-    ['History', h('code', {}, `muster why ${service} ${id}`)],
+    ['History', h('code', {}, `muster why ${shellArguments(service, id)}`)],
   ]);
 }
 

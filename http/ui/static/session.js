@@ -3,7 +3,7 @@
 import {Problem, read, storeToken, storedToken, url} from './api.js';
 import {brand, button, message} from './components.js';
 import {$, h, patch} from './dom.js';
-import {sentence} from './format.js';
+import {sentence, shellWord} from './format.js';
 import {user} from './state.js';
 
 /**
@@ -85,4 +85,4 @@ export const account = () => user()?.identity && [
 
 /** Returns a curl command for a path of the API. It takes the token from the shell, and keeps it out of the process list. */
 export const curl = (path, flags = '') =>
-  `${user()?.identity ? 'echo "Authorization: Bearer $MUSTER_TOKEN" | curl -H @-' : 'curl'} ${flags}'${url(path)}'`;
+  `${user()?.identity ? 'echo "Authorization: Bearer $MUSTER_TOKEN" | curl -H @-' : 'curl'} ${flags}${shellWord(url(path))}`;
