@@ -15,6 +15,7 @@ import (
 // Limit is the largest size of a file in bytes. docs/reference/limits.md states the values.
 type Limit int
 
+// The limits for each kind of file.
 const (
 	Small Limit = 4 << 20  // credentials, settings and single policies
 	Large Limit = 64 << 20 // lists of instances
