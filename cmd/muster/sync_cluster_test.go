@@ -31,15 +31,15 @@ func TestSyncFromAnotherSiteExplainsWrongFlags(t *testing.T) {
 	addr := serveCluster(t)
 	const sync = "sync cluster west --service web "
 	for line, want := range map[string]string{
-		"sync cluster":                          "NAME",
-		"sync cluster west:1 --service web":     "invalid site name",
-		"sync cluster west --from a:1":          "--service is required",
-		sync:                                    "--from is required",
-		sync + "--from ftp://a --dry-run":       "--from: ",
-		sync + "--from a:1 --from-ca-file none": "open none",
+		"sync cluster":                      "NAME",
+		"sync cluster west:1 --service web": "invalid site name",
+		"sync cluster west --from a:1":      "--service is required",
+		sync:                                "--from is required",
+		sync + "--from ftp://a --dry-run":   "--from: ",
 	} {
 		run(t, addr, line).wantError(exitUsage, want)
 	}
+	run(t, addr, sync+"--from a:1 --from-ca-file none").wantError(exitFailed, "open none")
 	run(t, addr, sync+"--dry-run --from "+addr).wantError(exitFailed, "the same cluster")
 	run(t, addr, sync+"--dry-run --from "+unusedAddress(t)).wantError(exitUnreachable, "remote cluster")
 
