@@ -2,7 +2,6 @@ package strictjson
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -17,7 +16,10 @@ import (
 // Documents parses a YAML or JSON file, and returns the root of each document that is not empty.
 // It refuses a file that would take much more memory or time than others within the limit.
 func Documents(text []byte, limit textfile.Limit) ([]*yaml.Node, error) {
-	if err := cmp.Or(checkEncoding(text), checkDensity(text, limit)); err != nil {
+	if err := checkEncoding(text); err != nil {
+		return nil, err
+	}
+	if err := checkDensity(text, limit); err != nil {
 		return nil, err
 	}
 	roots, err := parseJSON(text)

@@ -32,7 +32,9 @@ func Command(template string, values ...string) string {
 	looksLikeFlag := false
 	for n, word := range words {
 		if word == "%s" {
-			looksLikeFlag = looksLikeFlag || n < firstFlag && strings.HasPrefix(values[0], "-")
+			if n < firstFlag && strings.HasPrefix(values[0], "-") {
+				looksLikeFlag = true
+			}
 			words[n] = Word(values[0])
 			values = values[1:]
 		}
