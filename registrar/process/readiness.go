@@ -9,6 +9,7 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/client/held"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/escape"
 )
 
 // awaitReady waits until the registration is ready, and then tells the supervisor that startup is
@@ -35,7 +36,8 @@ func (k *keeper) awaitReady(ctx context.Context) {
 		isDue := !isLogged && time.Since(start) >= slowStartupThreshold
 		if isDue && !isLoggedElsewhere {
 			isLogged = true
-			k.OnError(fmt.Errorf("not ready for traffic yet: %w; see 'muster why %s'", reason, k.Instance.Service))
+			why := escape.Command("muster why %s", k.Instance.Service)
+			k.OnError(fmt.Errorf("not ready for traffic yet: %w; see '%s'", reason, why))
 		}
 	})
 	if err == nil {

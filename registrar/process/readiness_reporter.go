@@ -10,6 +10,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
@@ -105,10 +106,11 @@ func adviceFor(held *client.HoldError) string {
 		return "set the metadata key 'version' to the version of the application"
 	}
 	if held.State == registry.RolloutRunning {
-		return fmt.Sprintf("follow the rollout with 'muster rollout status %s %s'", held.Service, held.Version)
+		return fmt.Sprintf("follow the rollout with '%s'",
+			escape.Command("muster rollout status %s %s", held.Service, held.Version))
 	}
-	return fmt.Sprintf("roll back to a previously accepted version, or retry this version with "+
-		"'muster rollout retry %s %s'", held.Service, held.Version)
+	return fmt.Sprintf("roll back to a previously accepted version, or retry this version with '%s'",
+		escape.Command("muster rollout retry %s %s", held.Service, held.Version))
 }
 
 // setStatus sets the text of 'systemctl status'. The caller must hold r.mu.

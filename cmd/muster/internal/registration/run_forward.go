@@ -12,6 +12,7 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/cmd/muster/internal/ports"
+	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/ipaddr"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registrar/process"
@@ -55,7 +56,7 @@ func checkIPVersion(application netip.AddrPort, instanceAddress string) error {
 	if isIP && needed.Is4() != application.Addr().Is4() {
 		return cli.Usagef("--forward %s and instance address %s use different IP versions, "+
 			"so remote callers could appear local to the application; use --forward %s",
-			application, instanceAddress, netip.AddrPortFrom(needed, application.Port()))
+			application, instanceAddress, escape.Word(netip.AddrPortFrom(needed, application.Port()).String()))
 	}
 	return nil
 }
