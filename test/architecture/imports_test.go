@@ -205,7 +205,7 @@ func TestServerLinksNoClient(t *testing.T) {
 
 // The name of internal says nothing, so no concept of Muster may hide there, except under the name of its owner.
 func TestInternalStaysSmall(t *testing.T) {
-	const maxLines = 1600
+	const maxLines = 1500
 	repository := os.DirFS(root)
 	lines := 0
 	for _, file := range goFiles(t, repository, "internal") {
