@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"os"
 	"os/signal"
 	"runtime"
@@ -23,7 +24,10 @@ import (
 )
 
 func main() {
-	process.Launch()
+	if err := process.Launch(); err != nil {
+		fmt.Fprintln(os.Stderr, "muster:", err)
+		os.Exit(cli.ExitStatus(err))
+	}
 	prepareForCrash()
 
 	// The table of the memory profile takes almost 1 MiB. --pprof-addr turns the profile on again.

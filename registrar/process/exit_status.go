@@ -13,7 +13,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -70,16 +69,6 @@ func (e *StartError) Status() int {
 		return statusNotFound
 	}
 	return statusNotExecutable
-}
-
-// Launch must be called first in main. It does not return in a process that [Run] has started in order
-// to execute the application; see [systemd.HandOver].
-func Launch() {
-	if err := systemd.Launch(); err != nil {
-		failed := &StartError{err}
-		fmt.Fprintln(os.Stderr, "muster:", failed)
-		os.Exit(failed.Status())
-	}
 }
 
 // existsInPath reports whether a directory in PATH has a file with the name. Unlike

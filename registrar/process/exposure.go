@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
+	"runtime"
 	"slices"
 	"strings"
 
@@ -28,13 +29,13 @@ type ExposureCheck struct {
 // hidden from this process. As long as the forwarder admits plaintext callers anyway, it only
 // records an exposure in the instance's metadata. It checks nothing on other systems than Linux.
 func (c ExposureCheck) Run(i *registry.Instance, admitsPlain bool) error {
+	if runtime.GOOS != "linux" {
+		return nil
+	}
 	listening, err := sockets.ListeningAt(int(c.Application.Port()))
-	switch {
-	case isHidden(err):
+	if err != nil {
 		return fmt.Errorf("cannot check whether %w: %w; in a systemd unit, "+
 			"add AF_NETLINK to RestrictAddressFamilies, or remove ProcSubset", ErrExposed, err)
-	case err != nil:
-		return nil
 	}
 	listening = slices.DeleteFunc(listening, func(s sockets.Socket) bool {
 		return s.Network != "tcp" || s.Local == c.Forwarder

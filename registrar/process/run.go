@@ -20,6 +20,7 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -102,6 +103,15 @@ func Run(ctx context.Context, command *exec.Cmd, c Config) error {
 		return k.exposure
 	}
 	return childErr
+}
+
+// Launch must be called first in main. In a process that [Run] has started in order to execute the
+// application, it returns only with a [StartError]; see [systemd.HandOver]. Otherwise it does nothing.
+func Launch() error {
+	if err := systemd.Launch(); err != nil {
+		return &StartError{err}
+	}
+	return nil
 }
 
 // RunUnregistered is like [Run], but registers nothing. It calls onStarted when the child runs, and

@@ -87,7 +87,8 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 		return nil, fmt.Errorf("%s %s is already registered: %w; stop that process or choose another port",
 			stored.DisplayService(), stored.ID, ErrPortTaken)
 	}
-	if isHidden(listErr) && !listensItself {
+	areHidden := listErr != nil && runtime.GOOS == "linux"
+	if areHidden && !listensItself {
 		return nil, fmt.Errorf("%s %s is already registered, and it is unknown whether that process still listens: %w",
 			stored.DisplayService(), stored.ID, listErr)
 	}
@@ -96,10 +97,6 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 	}
 	return client.InBackground(), nil
 }
-
-// isHidden reports whether an error from package sockets means that this process may not see what
-// the system could show.
-func isHidden(err error) bool { return err != nil && runtime.GOOS == "linux" }
 
 // readInstance returns what the registry has under the ID of the instance, or nil if it has
 // nothing.

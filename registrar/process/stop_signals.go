@@ -17,7 +17,8 @@ type StopSignal syscall.Signal
 
 // possibleStopSignals are the signals with which applications are known to stop.
 var possibleStopSignals = []syscall.Signal{
-	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH,
+	syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM,
+	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH,
 }
 
 // Set accepts a signal in the spellings of Docker's STOPSIGNAL, such as SIGWINCH, WINCH and 28.

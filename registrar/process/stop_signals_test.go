@@ -65,7 +65,9 @@ func (s *signaledShell) signal(signal syscall.Signal, wantInstances int) {
 
 func (s *signaledShell) fail() {
 	fmt.Fprintln(s.input, 3)
-	<-s.result
+	if err := <-s.result; exitOf(err).Status != 3 {
+		s.t.Errorf("got %v, want exit status 3", err)
+	}
 }
 
 func TestOnlyStopSignalsDrain(t *testing.T) {

@@ -3,6 +3,7 @@ package integration
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"net"
 	"slices"
 	"strings"
@@ -24,10 +25,7 @@ func TestRegistrationThroughAFollowerIsOneTrace(t *testing.T) {
 	c := testcluster.StartProcesses(t, 3, testcluster.StableLeader, "--log-level=debug")
 	leader := c.Leader()
 	follower := c.Others(leader)[0]
-	provider, stop, err := tracing.Start(t.Context(), "payments")
-	if err != nil {
-		t.Fatal(err)
-	}
+	provider, stop := tracing.Start(t.Context(), slog.Default(), "payments")
 	defer stop()
 	sdk, err := client.New(client.Config{Addrs: []string{follower.HTTP}, TracerProvider: provider})
 	if err != nil {

@@ -1,6 +1,7 @@
 package otlp_test
 
 import (
+	"log/slog"
 	"testing"
 
 	"go.opentelemetry.io/otel/attribute"
@@ -16,10 +17,8 @@ func TestExportWithBothProtocols(t *testing.T) {
 			receiver := otlp.Start(t)
 			t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", receiver.URL)
 			t.Setenv("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)
-			provider, stop, err := tracing.Start(t.Context(), "shop", attribute.String("service.instance.id", "a"))
-			if err != nil {
-				t.Fatal(err)
-			}
+			instance := attribute.String("service.instance.id", "a")
+			provider, stop := tracing.Start(t.Context(), slog.Default(), "shop", instance)
 			ctx, parent := provider.Tracer("test").Start(t.Context(), "parent")
 			_, child := provider.Tracer("test").Start(ctx, "child")
 			child.SetAttributes(attribute.Int("n", 7), attribute.String("path", "invalid UTF-8: \xff"))

@@ -35,7 +35,7 @@ func HandOver(command *exec.Cmd) error {
 	names := slices.DeleteFunc(slices.Clone(pidVariables), func(name string) bool {
 		return !slices.Contains(command.Env, fmt.Sprint(name, "=", os.Getpid()))
 	})
-	if len(names) == 0 || command.Err != nil {
+	if len(names) == 0 {
 		return nil
 	}
 	self, err := os.Executable()
