@@ -18,9 +18,21 @@ func Word(text string) string {
 	return "'" + strings.ReplaceAll(Line(text), "'", `'\''`) + "'"
 }
 
+// special matches an ASCII character that a shell may interpret.
+var special = regexp.MustCompile(`[^\w@%+:,./\-[:^ascii:]]`)
+
+// argument is like [Word], but uses backslashes. Messages show a command between quotes, where more
+// quotes would be confusing, and would expose the text if the outer ones were copied too.
+func argument(text string) string {
+	if text == "" || plainWord.MatchString(text) {
+		return Word(text)
+	}
+	return special.ReplaceAllString(Line(text), `\$0`)
+}
+
 // Command returns a command of Muster that a user can paste into a shell. It replaces each word %s
-// of the template with the next value, quoted by [Word]. Flags must come last in the template. If
-// an argument begins with a hyphen, the flags move to the front, and -- ends them.
+// of the template with the next value, escaped for the shell. Flags must come last in the template.
+// If an argument begins with a hyphen, the flags move to the front, and -- ends them.
 func Command(template string, values ...string) string {
 	words := strings.Fields(template)
 	firstValue := slices.Index(words, "%s")
@@ -35,7 +47,7 @@ func Command(template string, values ...string) string {
 			if n < firstFlag && strings.HasPrefix(values[0], "-") {
 				looksLikeFlag = true
 			}
-			words[n] = Word(values[0])
+			words[n] = argument(values[0])
 			values = values[1:]
 		}
 	}
