@@ -3,6 +3,7 @@ package strictjson
 import (
 	"bytes"
 	"fmt"
+	"strings"
 
 	"go.yaml.in/yaml/v4"
 
@@ -56,6 +57,11 @@ func (c *sizeChecker) measure(n *yaml.Node) (int, error) {
 	if n.Kind == yaml.MappingNode && len(n.Content)/2 > maxKeys {
 		return 0, fmt.Errorf("line %d: the map has more than the limit of %d keys; check that it is the right file",
 			n.Line, maxKeys)
+	}
+
+	// The parser takes an indentation with no-break spaces for the beginning of an unquoted key.
+	if isPlain := n.Style == 0 && n.Column > 0; isPlain && strings.HasPrefix(n.Value, "\u00a0") {
+		return 0, fmt.Errorf("line %d: %s", n.Line, noBreakSpace)
 	}
 
 	size := nodeSize + len(n.Value)

@@ -2,9 +2,11 @@ package strictjson
 
 import (
 	"bytes"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"unicode/utf8"
 
@@ -22,14 +24,9 @@ func Documents(text []byte, limit textfile.Limit) ([]*yaml.Node, error) {
 	if err := checkDensity(text, limit); err != nil {
 		return nil, err
 	}
-	roots, err := parseJSON(text)
-	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, errors.New("the JSON ends in the middle of a value; check that the file is complete")
-	}
+	roots, err := parse(text)
 	if err != nil {
-		if roots, err = parseYAML(text); err != nil {
-			return nil, err
-		}
+		return nil, err
 	}
 	sizes := sizeChecker{limit: limit, anchored: map[*yaml.Node]int{}}
 	for _, root := range roots {
@@ -64,6 +61,31 @@ func checkEncoding(text []byte) error {
 	return nil
 }
 
+// startsAsJSON matches an object with a quoted name.
+var startsAsJSON = regexp.MustCompile(`^\s*\{\s*"`)
+
+// parse reads JSON, or else YAML. If the text is neither, the error is for the format that it resembles.
+func parse(text []byte) ([]*yaml.Node, error) {
+	roots, jsonErr := parseJSON(text)
+	if jsonErr == nil {
+		return roots, nil
+	}
+	if errors.Is(jsonErr, io.ErrUnexpectedEOF) {
+		return nil, errors.New("the JSON ends in the middle of a value; check that the file is complete")
+	}
+	roots, err := parseYAML(text)
+	syntax, hasOffset := errors.AsType[*jsontext.SyntacticError](jsonErr)
+	isBrokenJSON := err != nil && startsAsJSON.Match(text)
+	if isBrokenJSON && hasOffset {
+		line := 1 + bytes.Count(text[:syntax.ByteOffset], []byte("\n"))
+		return nil, fmt.Errorf("line %d: invalid JSON: %w", line, syntax.Err)
+	}
+	return roots, err
+}
+
+// noBreakSpace is the advice for a character that text gets when it is copied from a web page.
+const noBreakSpace = "a no-break space (U+00A0) stands where YAML needs a plain one; replace it"
+
 func parseYAML(text []byte) (roots []*yaml.Node, _ error) {
 	decoder := yaml.NewDecoder(bytes.NewReader(text))
 	for {
@@ -92,8 +114,10 @@ func explainYAML(text []byte, err error) error {
 			return fmt.Errorf("line %d: YAML does not allow a tab as indentation; indent with spaces", number)
 		}
 		// The parser takes such a line for text, and fails in a later one.
-		if number <= syntax.Mark.Line && bytes.Contains(line, []byte(":\u00a0")) {
-			return fmt.Errorf("line %d: a no-break space (U+00A0) follows the colon; use a plain space", number)
+		isIndented := bytes.HasPrefix(bytes.TrimLeft(line, " -"), []byte("\u00a0"))
+		hasNoBreakSpace := isIndented || bytes.Contains(line, []byte(":\u00a0"))
+		if number <= syntax.Mark.Line && hasNoBreakSpace {
+			return fmt.Errorf("line %d: %s", number, noBreakSpace)
 		}
 	}
 	if start := syntax.ContextMark.Line; start > 0 && start != syntax.Mark.Line {

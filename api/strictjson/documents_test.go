@@ -16,6 +16,7 @@ func FuzzJSONKeepsItsMeaning(f *testing.F) {
 		`{"a": "\/ \ud83d\ude00"}`,
 		"\t{\"a\"\r\n:\t[1, -0.5, 1E3, true, null, {}, []]}\n\t",
 		"{\"a\": \"\u0085 \u2028 \x7f \ufffe\"}",
+		"{\"\u00a0\": 1}",
 		`{"<<": {"a": "1"}, "null": "null", "": "~"}`,
 	} {
 		f.Add(text)
@@ -76,6 +77,10 @@ func TestErrorsNameTheCauseAndTheLine(t *testing.T) {
 		{"a:\r\n  b: 1\r\n\r\n\tc: 2", "line 4: YAML does not allow a tab"},
 		{"a: |\n  x\n\ty\n", "line 3: YAML does not allow a tab"},
 		{"a:\u00a01\nb: 2", "line 1: a no-break space"},
+		{"a:\n\u00a0\u00a0b: 1", "line 2: a no-break space"},
+		{"a:\n  - b: 1\n  \u00a0\u00a0c: 1", "line 3: a no-break space"},
+		{"{\n\t\"a\": 1\n\t\"b\": 2\n}", "line 3: invalid JSON: invalid character '\"' after object value"},
+		{"{\"a\": \"\\ud83d\\ude00\",\n\"b\": 2,}", "line 2: invalid JSON"},
 		{"a: 1\nb: [x\nc: 2\n", "that starts on line 2"},
 		{"{\"a\": [1,\n", "the JSON ends in the middle"},
 		{`{"a": 1} {"b": `, "the JSON ends in the middle"},
