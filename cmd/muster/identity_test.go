@@ -343,7 +343,7 @@ func TestIdentityMistakes(t *testing.T) {
 		"run web --forward 127.0.0.1:2 -- true":                   "--forward requires --port",
 		"run web --port 1 --allow-plain -- true":                  "requires --forward",
 		"run web --port 1 --mtls --forward 127.0.0.1:2 -- true":   "--forward and --mtls",
-		"run web --port 1 --address ::1 --forward 127.0.0.1:2":    "use --forward [::1]:2",
+		"run web --port 1 --address ::1 --forward 127.0.0.1:2":    "use --forward '[::1]:2'",
 		"run web --port 1 --identity --forward 0.0.0.0:2 -- true": "invalid --forward",
 		"enforce web yes": "on or off",
 		"allow web":       "missing CALLER",

@@ -255,7 +255,7 @@ var settingsOfCommands = map[string]string{
 	"muster run": `address allow-plain allowed-host check-grpc check-http check-https check-tcp check-tls-skip-verify
 		deregister-after drain forward id identity identity-dir identity-socket interval meta mtls port pprof-addr proxy
 		proxy-cache-file proxy-listen proxy-metrics-addr proxy-strategy proxy-tcp
-		ready-addr shutdown-delay tag ttl watch-port weight zone`,
+		ready-addr shutdown-delay stop-signal tag ttl watch-port weight zone`,
 	"muster sync cluster": "allowed-host from from-ca-file from-token-file log-format log-level metrics-addr service",
 	"muster sync consul":  "allowed-host from from-ca-file from-token-file log-format log-level metrics-addr service",
 	"muster sync kubernetes": `allowed-host from from-ca-file from-token-file log-format log-level metrics-addr

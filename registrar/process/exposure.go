@@ -81,5 +81,5 @@ func (c ExposureCheck) exposedAddresses(listening, own []sockets.Socket) (expose
 // Advice tells the user how to end an exposure.
 func (c ExposureCheck) Advice() string {
 	return fmt.Sprintf("bind it to %s only (in Express, use app.listen(port, '%[1]s'); "+
-		"in other servers, look for an option such as bind, host or listen_addresses)", c.Application.Addr())
+		"elsewhere, look for an option such as bind, host, listen_addresses or ListenStream)", c.Application.Addr())
 }
