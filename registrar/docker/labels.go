@@ -1,7 +1,6 @@
 package docker
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -60,7 +59,10 @@ func (e *Engine) instanceOf(name string, c details) (i registry.Instance, ignore
 		}
 	}
 	i, invalid := registrar.Prepare(e.Owner(), i)
-	return i, ignored, cmp.Or(err, invalid)
+	if err != nil {
+		return i, ignored, err
+	}
+	return i, ignored, invalid
 }
 
 // checkLabel returns an error if a label would make a valid instance invalid.

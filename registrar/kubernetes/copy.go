@@ -127,10 +127,13 @@ func (s *endpointSlice) entries(owner string) (entries []registrar.Entry) {
 	}
 	// If their port is known, the Pods are copied in spite of a wrong label, because a typing error
 	// must not take a running service out of discovery.
-	if err := cmp.Or(s.portErr, s.checkLabels()); err != nil {
-		if s.portErr != nil && s.port != 0 {
-			err = fmt.Errorf("%w; its Pods are copied with the port that is already in use", err)
-		}
+	err := s.portErr
+	if err == nil {
+		err = s.checkLabels()
+	} else if s.port != 0 {
+		err = fmt.Errorf("%w; its Pods are copied with the port that is already in use", err)
+	}
+	if err != nil {
 		entries = append(entries, s.refusal(err))
 	}
 
