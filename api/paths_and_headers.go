@@ -15,6 +15,7 @@ const (
 	PathHeartbeats    = "/v1/heartbeats"
 	PathCalls         = "/v1/calls"
 	PathCallSeries    = "/v1/calls/series"
+	PathConditions    = "/v1/conditions"
 	PathPolicies      = "/v1/policies"
 	PathRollouts      = "/v1/rollouts"
 	PathTargets       = "/v1/prometheus/targets"
@@ -136,13 +137,14 @@ const (
 	ParamWait        = "wait"        // how long to wait for min_index, or for a change after index
 	ParamIndex       = "index"       // of a long poll: the known index; of a watch: the position to continue from
 	ParamConsistency = "consistency" // see [Linearizable]
-	ParamService     = "service"     // of transitions and calls; repeatable for a watch, call series and targets
+	ParamService     = "service"     // of transitions, calls and conditions; repeatable for watches, series, targets
 	ParamID          = "id"          // of transitions: the instance
 	ParamVersion     = "version"     // of a rollout
 	ParamSince       = "since"       // a time, or a duration before now
 	ParamUntil       = "until"       // like [ParamSince]
 	ParamAfter       = "after"       // of the events of the history: only the transitions after this index
 	ParamWindow      = "window"      // of calls: the time before now that the figures cover
+	ParamBrief       = "brief"       // of conditions: see [ServiceCondition.IsPlain]
 	ParamLimit       = "limit"       // the maximum number of results
 	ParamAll         = "all"         // of a watch: all services
 	ParamNewService  = "new_service" // of a watch: like [ParamService], but it begins with a snapshot despite an index

@@ -105,6 +105,15 @@ func (q TransitionQuery) read(path string) request {
 	return r
 }
 
+// ListConditions returns the condition of a service, or of all services if the name is empty. It
+// omits the plain ones; see [api.ParamBrief]. A node of release 0.1 responds with
+// [api.ErrPathNotFound].
+func ListConditions(service string) Call[api.ConditionList] {
+	r := Query{}.read(api.PathConditions)
+	maps.Copy(r.query, queryOf(map[string]string{api.ParamService: service, api.ParamBrief: "true"}))
+	return Call[api.ConditionList]{r}
+}
+
 // ListCalls returns the reported calls from and to a service within a window, or all calls if the
 // name is empty.
 func ListCalls(service string, window time.Duration) Call[api.CallList] {
