@@ -70,8 +70,8 @@ type ConditionList struct {
 	Index  uint64            `json:"index"`  // of the whole state
 	Counts map[Condition]int `json:"counts"` // of all services, also those that [ParamBrief] omits
 
-	// CheckFirst is the service whose trouble is most likely the cause of the others' trouble. It is
-	// one of Services. It is empty without trouble, and while the reports can't tell yet.
+	// CheckFirst is the service that is most likely the cause of the trouble. It is one of Services,
+	// and has a message. It is empty without trouble, and while the reports can't tell yet.
 	CheckFirst string `json:"check_first,omitempty"`
 
 	// Services is sorted by name. It includes services that are down and have no instance.
@@ -114,8 +114,8 @@ type ServiceCondition struct {
 	// first. Those whose field Failing is false do not affect the condition.
 	FailedTries []InstanceFailures `json:"failed_tries,omitempty"`
 
-	// CausedBy has the sorted services in trouble to which this service's own calls fail. It is set
-	// only if calls to this service fail too, so it probably just passes the errors on.
+	// CausedBy has the sorted services to which this service's own calls fail, if that explains its
+	// failures. It then probably just passes the errors on.
 	CausedBy []string `json:"caused_by,omitempty"`
 }
 

@@ -652,6 +652,36 @@ paths:
           content: {application/json: {schema: {$ref: '#/components/schemas/WatcherList'}}}
         default: {$ref: '#/components/responses/Problem'}
 
+  /v1/conditions:
+    get:
+      operationId: listConditions
+      tags: [activity]
+      summary: Tell whether services are working
+      description: >-
+        Returns the condition of each service that the token may read, which the CLI, the metrics and the dashboard display. The list
+        includes services that are down and have no instance. It depends on call reports and on the time, so there is no long poll.
+        Permission: any token.
+      parameters:
+        - name: service
+          in: query
+          description: Return only this service. The list is empty if the service has no condition. Requires `read` on it.
+          schema: {$ref: '#/components/schemas/Name'}
+        - name: brief
+          in: query
+          description: Omit `receivers`, and the working services that have none of the other optional fields.
+          schema: {type: boolean, default: false}
+        - $ref: '#/components/parameters/wait'
+        - $ref: '#/components/parameters/min_index'
+        - $ref: '#/components/parameters/max_stale'
+        - $ref: '#/components/parameters/consistency'
+        - $ref: '#/components/parameters/cluster'
+      responses:
+        '200':
+          description: The conditions, ordered by service.
+          headers: *readHeaders
+          content: {application/json: {schema: {$ref: '#/components/schemas/ConditionList'}}}
+        default: {$ref: '#/components/responses/Problem'}
+
   /v1/calls:
     get:
       operationId: listCalls
@@ -2573,6 +2603,53 @@ components:
               count: {type: integer}
               node: {type: string}
         missing_nodes: {$ref: '#/components/schemas/MissingNodes'}
+    ConditionList:
+      type: object
+      required: [index, counts, services]
+      properties:
+        index: {$ref: '#/components/schemas/Index'}
+        counts:
+          type: object
+          additionalProperties: {type: integer}
+          description: The number of services with each condition, including those that `brief` omits.
+        check_first:
+          $ref: '#/components/schemas/Name'
+          description: The service that is most likely the cause of the trouble. Absent without trouble, and while the reports can't tell yet.
+        services: {type: array, items: {$ref: '#/components/schemas/ServiceCondition'}}
+    ServiceCondition:
+      type: object
+      required: [service, condition, instances, receiving]
+      properties:
+        service: {$ref: '#/components/schemas/Name'}
+        condition: {type: string, enum: [down, degraded, unknown, maintenance, working]}
+        cause:
+          type: string
+          enum: [crashed, start_failed, removed, not_registered, no_identity, unhealthy, calls_failing, rejected_version, version_failing,
+            instance_failing, no_heartbeats, failover, starting, stale_state, missing_reports, maintenance]
+          description: The main reason for the condition. Absent if the service is working. A later release may add causes.
+        message: {type: string, description: 'Everything that is wrong, for people. Its wording may change, and it can contain text from clients.'}
+        since: {$ref: '#/components/schemas/Time', description: 'When the cause began, if that is known.'}
+        instances: {type: integer, description: The number of registered instances with any status.}
+        receiving: {type: integer, description: The number of instances to which the service's policy sends traffic.}
+        receivers: {type: array, items: {$ref: '#/components/schemas/Name'}, description: The sorted IDs of those instances.}
+        idle:
+          type: object
+          additionalProperties: {type: string, enum: [rejected, no_share, stale, no_identity]}
+          description: Why the other healthy instances get no traffic, by ID.
+        split:
+          type: object
+          additionalProperties: {type: number}
+          description: The percentage that callers send to each listed version now, including the shares of an automatic rollout.
+        failed_ratio: {type: number, description: 'The fraction of recent calls that failed after all retries. Absent if it is below 1%.'}
+        failing_version: {type: string, description: The version that has nearly all failed tries while another one works.}
+        failed_tries:
+          type: array
+          items: {$ref: '#/components/schemas/InstanceFailures'}
+          description: The receiving instances with recent failed tries, the worst first.
+        caused_by:
+          type: array
+          items: {$ref: '#/components/schemas/Name'}
+          description: The services to which this service's own calls fail, if that explains its failures.
     CallList:
       type: object
       required: [window, calls, services, missing_nodes]

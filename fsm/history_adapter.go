@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"time"
+
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
@@ -52,6 +54,16 @@ func (m *Machine) Records(q history.Query) history.List {
 // LatestIncidents returns the latest record of each service that has had an incident.
 func (m *Machine) LatestIncidents() map[string]*history.Incident {
 	return m.history.LatestIncidents(m.current.Load().History())
+}
+
+// Losses returns the services that have lost an instance after a time; see [history.Index.Losses].
+func (m *Machine) Losses(after time.Time) map[string]*history.Transition {
+	return m.history.Losses(after)
+}
+
+// LatestFailover returns the latest record of a service's failovers, or nil.
+func (m *Machine) LatestFailover(service string) *history.Failover {
+	return m.history.LatestFailover(m.current.Load().History(), service)
 }
 
 // TransitionCount returns how many transitions to a condition this node has recorded since its

@@ -7,6 +7,7 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/condition"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -64,6 +65,22 @@ func (h *handler) listMaintenance(w *response, r *nethttp.Request) error {
 		return err
 	}
 	return h.computeResponse(w, r, func(context.Context) (any, error) { return view.Maintenances(), nil })
+}
+
+// conditions says whether each service is working. It depends on call reports and on the clock, so
+// it has no long poll.
+func (h *handler) conditions(w *response, r *nethttp.Request) error {
+	p := newParams(r)
+	brief := p.flag(api.ParamBrief)
+	query := condition.Query{Service: p.service(api.ParamService), OmitPlain: brief, OmitReceivers: brief}
+	view, err := h.read(w, r, p)
+	if err != nil {
+		return err
+	}
+
+	// Conditions waits for other nodes, so it runs outside the CPU limit of computeResponse.
+	list, err := view.Conditions(r.Context(), query)
+	return h.computeResponse(w, r, func(context.Context) (any, error) { return list, err })
 }
 
 // calls returns the calls that clients have reported to any node.

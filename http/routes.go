@@ -58,6 +58,7 @@ func (h *handler) routes() []route {
 		{"discover", get, service, maxBody, h.discover},
 		{"watchers", get, service + "/watchers", maxBody, noParams(h.watchers)},
 		{"access", get, service + "/access", maxBody, h.serviceAccess},
+		{"conditions", get, api.PathConditions, maxBody, h.conditions},
 		{"calls", get, api.PathCalls, maxBody, h.calls},
 		{"call_series", get, api.PathCallSeries, maxBody, h.callSeries},
 		{"prometheus_targets", get, api.PathTargets, maxBody, h.prometheusTargets},

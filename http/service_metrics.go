@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	nethttp "net/http"
+	"slices"
 	"time"
 
 	dto "github.com/prometheus/client_model/go"
@@ -12,39 +13,35 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/node"
+	"github.com/musterhq/muster/node/condition"
 	"github.com/musterhq/muster/registry"
 )
 
-const (
-	// maxMetricsAge is how old the state may be. A node that is cut off refuses the scrape, because
-	// old figures could hide an outage.
-	maxMetricsAge = 5 * time.Second
+// sampleMemory is the memory of one sample and its line of text, without the name of the service.
+const sampleMemory = 400
 
-	// removedServiceTime is how long a service is shown after it has lost its last instance, so
-	// that an alert can fire. It is shown for longer if it still gets calls.
-	removedServiceTime = time.Hour
-
-	// sampleMemory is the memory of one sample and its line of text, without the name of the
-	// service.
-	sampleMemory = 400
-)
-
-// showServiceMetrics returns the instances and the recent calls of each service that the caller may
-// read, for the whole cluster.
+// showServiceMetrics returns the condition, the instances and the recent calls of each service that
+// the caller may read, for the whole cluster.
 func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
 	// Calls waits for other nodes, so it runs outside the CPU limit of Compute.
 	calls, err := h.node.Calls(r.Context(), w.caller, "", callreport.RecentWindow)
 	if err != nil {
 		return err
 	}
-	view, err := w.describe(h.node.Read(r.Context(), w.caller, node.Consistency{MaxStale: new(maxMetricsAge)}))
+	// A node that is cut off refuses the scrape, because old figures could hide an outage.
+	current := node.Consistency{MaxStale: new(condition.MaxStateAge)}
+	view, err := w.describe(h.node.Read(r.Context(), w.caller, current))
+	if err != nil {
+		return err
+	}
+	conditions, err := view.Conditions(r.Context(), condition.Query{OmitReceivers: true})
 	if err != nil {
 		return err
 	}
 
 	var body []byte
 	err = h.node.Compute(r.Context(), w.caller, func(ctx context.Context) error {
-		body, err = encodeServiceMetrics(ctx, w.caller, view, calls)
+		body, err = encodeServiceMetrics(ctx, w.caller, view, calls, conditions)
 		return err
 	})
 	if err == nil {
@@ -55,7 +52,9 @@ func (h *handler) showServiceMetrics(w *response, r *nethttp.Request) error {
 
 // encodeServiceMetrics takes all names from the registry, so calls to invented names create no time
 // series.
-func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.View, calls api.CallList) ([]byte, error) {
+func encodeServiceMetrics(
+	ctx context.Context, caller node.Caller, view node.View, calls api.CallList, conditions api.ConditionList,
+) ([]byte, error) {
 	callsTo := map[string]api.CallStats{}
 	for _, c := range calls.Services {
 		callsTo[c.Service] = c.CallStats
@@ -64,9 +63,10 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	if err != nil {
 		return nil, err
 	}
-	for s := range view.RemovedServices() {
-		if time.Since(s.ChangedAt().Time()) < removedServiceTime || callsTo[s.Name()].Rate > 0 {
-			services = append(services, api.ServiceSummary{Name: s.Name()})
+	shown := withoutInventedNames(view, conditions.Services)
+	for _, s := range shown {
+		if s.Instances == 0 {
+			services = append(services, api.ServiceSummary{Name: s.Service})
 		}
 	}
 
@@ -117,7 +117,34 @@ func encodeServiceMetrics(ctx context.Context, caller node.Caller, view node.Vie
 	if err != nil {
 		return nil, err
 	}
-	return encodeGauges(instances, rate, failed, retries, p99, servedFrom, missing, share, since)
+	isWorking, err := conditionGauge(caller, shown)
+	if err != nil {
+		return nil, err
+	}
+	return encodeGauges(isWorking, instances, rate, failed, retries, p99, servedFrom, missing, share, since)
+}
+
+// withoutInventedNames omits the services that only call reports know.
+func withoutInventedNames(view node.View, services []api.ServiceCondition) []api.ServiceCondition {
+	removed := map[string]bool{}
+	for s := range view.RemovedServices() {
+		removed[s.Name()] = true
+	}
+	return slices.DeleteFunc(services, func(s api.ServiceCondition) bool {
+		return s.Cause == api.CauseNotRegistered && !removed[s.Service]
+	})
+}
+
+func conditionGauge(caller node.Caller, services []api.ServiceCondition) (gauge, error) {
+	g := newGauge("muster_service_condition",
+		"Always 1. The labels say whether the service is working, and why not.")
+	for _, s := range services {
+		if err := caller.Reserve(nil, sampleMemory+len(s.Service)); err != nil {
+			return g, err
+		}
+		g.add(1, label("cause", string(s.Cause)), label("condition", string(s.Condition)), label("service", s.Service))
+	}
+	return g, nil
 }
 
 // rolloutGauges reads the policies, because a verdict outlasts the instances.

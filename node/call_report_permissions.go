@@ -9,8 +9,8 @@ import (
 	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/node/calls"
+	"github.com/musterhq/muster/node/condition"
 	"github.com/musterhq/muster/registry"
-	"github.com/musterhq/muster/store/catalog"
 )
 
 // mayCallAs reports whether a caller's reports may be shown under a name, which must not be that of
@@ -41,12 +41,8 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 	state := n.state()
 	window = max(window, n.callMonitor.ShortestWindow(state.Len()))
 	list := n.callMonitor.Calls(ctx, service, window, func(service, id string) bool {
-		i, err := state.Instance(service, id)
-		if err != nil {
-			return false
-		}
-		// Callers name an instance as failing until a try succeeds, but a verdict ends its tries.
-		return i.Discoverable() && !isRetired(state, service, i.Version())
+		// Callers name an instance as failing until a try succeeds, but an idle one gets no tries.
+		return condition.Receives(state, service, id)
 	})
 
 	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool {
@@ -59,13 +55,6 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 		return !n.mayList(caller.withoutPublic(), s.Service)
 	})
 	return list, nil
-}
-
-// isRetired reports whether a rollback has taken all calls from a version. Callers fall back to such a
-// version while no other one is healthy.
-func isRetired(state *catalog.State, service, version string) bool {
-	rollouts := state.Policy(service).RolloutRecords()
-	return rollouts.IsRejected(version) && hasAlternative(rollouts, state.Versions(service))
 }
 
 // CallSeries returns the calls to each of 1 to [calls.MaxSeries] services over time. Like

@@ -83,6 +83,7 @@ type Node struct {
 	watchers    *drain.Watchers
 	drainer     *drain.Drainer
 	callMonitor *calls.Monitor
+	incidents   *incident.Detector
 	rollouts    *rollout.Controller
 	limits      *limits
 	filters     filtercache.Cache[string, *registry.Filter] // by expression
@@ -122,6 +123,15 @@ func New(c Config) *Node {
 	n.callMonitor = calls.NewMonitor(c.Peers)
 	n.callMonitor.HandleCalls(c.Peers)
 
+	n.incidents = incident.NewDetector(incident.Config{
+		Machine:    c.Machine,
+		HasLeader:  n.HasLeader,
+		LeaderTerm: n.LeaderTerm,
+		Propose:    c.Log.ProposeAsLeader,
+		Calls:      n.callMonitor,
+		Logger:     c.Logger,
+	})
+
 	n.rollouts = rollout.NewController(rollout.Config{
 		State:      n.state,
 		LeaderTerm: n.LeaderTerm,
@@ -151,23 +161,12 @@ func (n *Node) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	running.Go(func() { n.leases.Run(ctx) })
 	running.Go(func() { n.rollouts.Run(ctx) })
-	running.Go(func() { n.detectIncidents(ctx) })
+	running.Go(func() { n.incidents.Run(ctx) })
 	running.Go(func() { n.heartbeats.Run(ctx) })
 	running.Go(func() { n.heartbeats.ReportCrowds(ctx, n.limits.connections.Crowded) })
 	running.Go(func() { n.machine.AbortStalledRestores(ctx, n.log.ProposeAsLeader, n.config.Logger) })
 	running.Go(func() { n.machine.SettleRestores(ctx, n.log.ProposeAsLeader) })
 	running.Wait()
-}
-
-func (n *Node) detectIncidents(ctx context.Context) {
-	incident.Run(ctx, incident.Config{
-		Machine:    n.machine,
-		HasLeader:  n.HasLeader,
-		LeaderTerm: n.LeaderTerm,
-		Propose:    n.log.ProposeAsLeader,
-		Calls:      n.callMonitor,
-		Logger:     n.config.Logger,
-	})
 }
 
 // Name returns the name of the node.

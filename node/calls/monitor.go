@@ -95,7 +95,7 @@ func (m *Monitor) Calls(
 	list := summarize(q, slices.Concat(slices.Collect(maps.Values(responses))...), discoverable)
 	list.MissingNodes = missing
 	for _, name := range slices.Sorted(maps.Keys(responses)) {
-		if slices.ContainsFunc(responses[name], func(t *total) bool { return t.Kind == kindDropped }) {
+		if slices.ContainsFunc(responses[name], (*total).isDropped) {
 			list.IncompleteNodes = append(list.IncompleteNodes, name)
 		}
 	}
@@ -136,6 +136,14 @@ func (m *Monitor) HandleCalls(s rpc.Server) {
 func askAll[R, T any](
 	ctx context.Context, m *Monitor, call rpc.Method[R, T], request R, local func() (T, error),
 ) (map[string]T, []string) {
+	return askNodes(ctx, m, m.cluster.NodeNames(), call, request, local)
+}
+
+// askNodes is like [askAll] for some of the nodes, whose names it takes by Raft ID.
+func askNodes[R, T any](
+	ctx context.Context, m *Monitor, names map[string]string, call rpc.Method[R, T], request R,
+	local func() (T, error),
+) (map[string]T, []string) {
 	missing := []string{}
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
@@ -146,7 +154,6 @@ func askAll[R, T any](
 		return call.Call(ctx, m.cluster, raftID, request)
 	}
 
-	names := m.cluster.NodeNames()
 	responses := map[string]T{}
 	byID := concurrent.AskAll(slices.Collect(maps.Keys(names)), ask)
 	for raftID, name := range names {

@@ -304,11 +304,26 @@ func (s *store) clean() {
 type query struct {
 	Service string        `json:"service"`
 	Window  time.Duration `json:"window"`
+
+	// These fields narrow the selection only to save work. Nodes of release 0.1 ignore them.
+	Services []string `json:"services,omitempty"` // sorted; like Service, for several
+	Failures bool     `json:"failures,omitempty"` // only records with failures
 }
 
-func (q query) selects(k *key) bool {
-	isCaller := k.Kind == kindCalls && k.Name == q.Service
-	return q.Service == "" || k.Service == q.Service || isCaller
+func (q query) selects(r *record, now time.Time) bool {
+	isRecentFailure := func(s *slot) bool { return s.Failed > 0 && now.Sub(s.End) < q.Window }
+	if q.Failures {
+		return now.Before(r.failingUntil) || slices.ContainsFunc(r.slots, isRecentFailure)
+	}
+	return q.names(r.Service) || (r.Kind == kindCalls && q.names(r.Name))
+}
+
+func (q query) names(service string) bool {
+	if len(q.Services) > 0 {
+		_, found := slices.BinarySearch(q.Services, service)
+		return found
+	}
+	return q.Service == "" || q.Service == service
 }
 
 // totals adds up the slots of each selected record that end within the window.
@@ -318,7 +333,7 @@ func (s *store) totals(q query) (totals []*total) {
 	s.clean()
 	now := time.Now()
 	for _, r := range s.records {
-		if !q.selects(&r.key) {
+		if !q.selects(r, now) {
 			continue
 		}
 		t := &total{key: r.key, Newest: q.Window, Cause: r.cause, Failing: now.Before(r.failingUntil)}

@@ -25,6 +25,8 @@ type total struct {
 	Failing bool   `json:"failing,omitempty"`
 }
 
+func (t *total) isDropped() bool { return t.Kind == kindDropped }
+
 // merge adds the total of another node.
 func (t *total) merge(other *total) {
 	if other.Newest < t.Newest {
@@ -68,8 +70,9 @@ func whole(count float64) uint64 { return uint64(math.Ceil(count - 1e-3)) }
 // Discoverable reports whether discovery returns an instance.
 type Discoverable func(service, id string) bool
 
-// summarize merges the totals that the nodes have returned for a query.
-func summarize(q query, totals []*total, discoverable Discoverable) api.CallList {
+// mergeByService merges the totals that several nodes have for the same key, and groups them by the
+// called service.
+func mergeByService(totals []*total) map[string]map[kind][]*total {
 	merged := map[key]*total{}
 	byService := map[string]map[kind][]*total{}
 	for _, t := range totals {
@@ -83,7 +86,12 @@ func summarize(q query, totals []*total, discoverable Discoverable) api.CallList
 		}
 		byService[t.Service][t.Kind] = append(byService[t.Service][t.Kind], t)
 	}
+	return byService
+}
 
+// summarize merges the totals that the nodes have returned for a query.
+func summarize(q query, totals []*total, discoverable Discoverable) api.CallList {
+	byService := mergeByService(totals)
 	list := api.CallList{Window: q.Window.String(), Calls: []api.CallSummary{}, Services: []api.ServiceCalls{}}
 	for _, service := range slices.Sorted(maps.Keys(byService)) {
 		byKind := byService[service]
@@ -100,21 +108,26 @@ func summarize(q query, totals []*total, discoverable Discoverable) api.CallList
 			rate += t.rate(q.Window)
 		}
 
-		queried := q.Service == "" || q.Service == service
-		if queried && calls.Count > 0 {
-			list.Services = append(list.Services, api.ServiceCalls{
-				Service:   service,
-				CallStats: calls.stats(rate),
-				Results:   countResults(byKind[kindTries]),
-				Versions:  summarizeVersions(byKind[kindTries]),
-				Instances: summarizeInstances(byKind[kindInstance], discoverable),
-			})
+		if q.names(service) && calls.Count > 0 {
+			list.Services = append(list.Services, summarizeService(service, calls.stats(rate), byKind, discoverable))
 		}
 	}
 	slices.SortFunc(list.Calls, func(a, b api.CallSummary) int {
 		return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.To, b.To))
 	})
 	return list
+}
+
+func summarizeService(
+	service string, stats api.CallStats, byKind map[kind][]*total, discoverable Discoverable,
+) api.ServiceCalls {
+	return api.ServiceCalls{
+		Service:   service,
+		CallStats: stats,
+		Results:   countResults(byKind[kindTries]),
+		Versions:  summarizeVersions(byKind[kindTries]),
+		Instances: summarizeInstances(byKind[kindInstance], discoverable),
+	}
 }
 
 // summarizeCaller merges the totals of one caller and one service.

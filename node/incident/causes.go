@@ -12,7 +12,7 @@ import (
 
 // addCauses completes the records that begin an incident. It copies no text from a report unless
 // the registry has it too, because such text could name a caller.
-func (d *detector) addCauses(ctx context.Context, records []history.Incident, window time.Duration) {
+func (d *Detector) addCauses(ctx context.Context, records []history.Incident, window time.Duration) {
 	beginnings := map[string]*history.Incident{}
 	for n, record := range records {
 		if !record.Ended {

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/api/callreport"
@@ -17,7 +18,7 @@ import (
 
 const readInterval = callreport.MinReportInterval
 
-// Config has what [Run] needs of its node.
+// Config has what a [Detector] needs of its node.
 type Config struct {
 	Machine    *fsm.Machine
 	HasLeader  func() bool   // whether this node receives new writes
@@ -27,10 +28,41 @@ type Config struct {
 	Logger     *slog.Logger
 }
 
-// Run follows the calls to all services until ctx ends. While its node is the leader, it records
-// incidents, with at most one log entry in 5 s.
-func Run(ctx context.Context, config Config) {
-	d := &detector{Config: config, counters: config.Calls.NewReader(), trackers: map[string]*tracker{}}
+// Detector follows the calls to all services.
+type Detector struct {
+	Config
+	recent atomic.Pointer[Recent]
+
+	// These fields belong to the goroutine of [Detector.Run].
+	started  time.Time
+	counters *calls.Reader
+	trackers map[string]*tracker // by service
+}
+
+// Recent is what a [Detector] has counted within its window. Unlike the reports themselves, the
+// counts outlive the node that received them, and are never dropped for lack of room. They are up to
+// 5 s older.
+type Recent struct {
+	Failing    map[string]calls.Counts // by service; see [api.IsFailing]
+	IsComplete bool                    // the detector has been running for the whole window
+}
+
+// NewDetector returns a detector that does not run yet.
+func NewDetector(config Config) *Detector {
+	d := &Detector{Config: config, trackers: map[string]*tracker{}}
+	d.recent.Store(new(Recent))
+	return d
+}
+
+// Recent returns the result of the latest reading, which must not be changed. It is safe for
+// concurrent use.
+func (d *Detector) Recent() Recent { return *d.recent.Load() }
+
+// Run follows the calls until ctx ends. While its node is the leader, it records incidents, with at
+// most one log entry in 5 s.
+func (d *Detector) Run(ctx context.Context) {
+	d.started = time.Now()
+	d.counters = d.Calls.NewReader()
 	for concurrent.Sleep(ctx, readInterval) {
 		// Check for leadership before reading the history, which is then certain to contain the
 		// records of all earlier leaders.
@@ -43,14 +75,7 @@ func Run(ctx context.Context, config Config) {
 	}
 }
 
-// detector belongs to the goroutine of [Run].
-type detector struct {
-	Config
-	counters *calls.Reader
-	trackers map[string]*tracker // by service
-}
-
-func (d *detector) periods() periods {
+func (d *Detector) periods() periods {
 	instances := d.Machine.Catalog().State().Len()
 	return periods{
 		window: max(callreport.RecentWindow, d.Calls.ShortestWindow(instances)),
@@ -60,7 +85,7 @@ func (d *detector) periods() periods {
 }
 
 // read brings all trackers up to date with the history and the counters.
-func (d *detector) read(ctx context.Context, p periods) {
+func (d *Detector) read(ctx context.Context, p periods) {
 	increases := map[string]counts{}
 	for _, c := range d.counters.Calls(ctx) {
 		increases[c.Service] = increases[c.Service].plus(counts{calls: c.Count, failed: c.Failed})
@@ -79,21 +104,26 @@ func (d *detector) read(ctx context.Context, p periods) {
 	// recorded, and this node may be cut off from the reports.
 	mayRecover := d.HasLeader()
 	now := time.Now()
+	recent := &Recent{Failing: map[string]calls.Counts{}, IsComplete: now.Sub(d.started) >= p.window}
 	for service, t := range d.trackers {
 		failing := t.update(reading{counts: increases[service], at: now}, latest[service], p.window)
 		if !failing && mayRecover {
 			t.countRecovery(p.recovery)
 		}
+		if sum := sumOf(t.recent); sum.areFailing() {
+			recent.Failing[service] = calls.Counts{Calls: float64(sum.calls), Failed: float64(sum.failed)}
+		}
 		if t.isIdle() {
 			delete(d.trackers, service)
 		}
 	}
+	d.recent.Store(recent)
 }
 
 // servicesToTrack returns the untracked services that are registered, or that are failing and have
 // records in the history. A report can name any service, and invented names must take neither
 // memory nor room in the history.
-func (d *detector) servicesToTrack(increases map[string]counts) (known []string) {
+func (d *Detector) servicesToTrack(increases map[string]counts) (known []string) {
 	state := d.Machine.Catalog().State()
 	var unregistered []string
 	for service, increase := range increases {
@@ -121,7 +151,7 @@ func (d *detector) servicesToTrack(increases map[string]counts) (known []string)
 
 // record proposes the records that the history lacks. If they do not fit into one command, the
 // oldest incidents go first.
-func (d *detector) record(ctx context.Context, p periods) {
+func (d *Detector) record(ctx context.Context, p periods) {
 	var records []history.Incident
 	for service, t := range d.trackers {
 		if next := t.nextRecord(service, p.recovery); next != nil {

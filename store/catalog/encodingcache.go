@@ -29,15 +29,21 @@ func (s *Service) Encoded(encode func() (*Encoding, error)) (*Encoding, error) {
 	return e, err
 }
 
-// Summary is like [Service.Encoded] for a small value, such as counts. All callers must pass the
-// same function. The value should contain no strings of instances, because each would keep a whole
-// registration in memory.
+// Summary is like [Service.Encoded] for a small value, such as counts. It keeps one value of each
+// type, so all callers with the same type must pass the same function. The value should contain no
+// strings of instances, because each would keep a whole registration in memory.
 func Summary[T any](s *Service, summarize func(*Service) T) T {
-	summary, ok := s.summary.Load().(T)
-	if !ok {
-		summary = summarize(s)
-		s.summary.Store(summary)
+	var kept []any
+	if all := s.summaries.Load(); all != nil {
+		kept = *all
 	}
+	for _, value := range kept {
+		if summary, ok := value.(T); ok {
+			return summary
+		}
+	}
+	summary := summarize(s)
+	s.summaries.Store(new(append(slices.Clip(kept), summary))) // A value that is lost in a race is computed again.
 	return summary
 }
 

@@ -91,7 +91,7 @@ type Service struct {
 
 	decoded   atomic.Pointer[weak.Pointer[decodedInstances]] // of this or an earlier version; see [Service.decodeAll]
 	decoding  sync.Mutex                                     // held by readers while they replace decoded
-	summary   atomic.Value
+	summaries atomic.Pointer[[]any]                          // see [Summary]
 	encoded   atomic.Pointer[Encoding]
 	encodings encodings
 }

@@ -96,6 +96,14 @@ func (x *Index) addFailover(history History, f *Failover, instances int) History
 	return x.addWithinLimits(history, f, instances)
 }
 
+// LatestFailover returns the latest record of a service's failovers, or nil. Do not change it.
+func (x *Index) LatestFailover(history History, service string) *Failover {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	latest, _ := x.latest(history, budgetFailovers, service).(*Failover)
+	return latest
+}
+
 func (*Failover) budget() budget     { return budgetFailovers }
 func (f *Failover) isComplete() bool { return len(f.Sites) > 0 }
 func (f *Failover) size() int        { return failoverBytes + sizeOfStrings(f.Sites) }

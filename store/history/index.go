@@ -16,8 +16,9 @@ import (
 // history, but a reader may still hold an older one. So a query must expect sequence numbers that
 // are missing from its history.
 //
-// The tables influence what is recorded. Everything except counts must therefore be derivable from
-// the history alone, or a node that has loaded a snapshot would diverge from the others.
+// The tables influence what is recorded. Everything except counts and losses must therefore be
+// derivable from the history alone, or a node that has loaded a snapshot would diverge from the
+// others.
 type Index struct {
 	counts [NumConditions][NumCauses]atomic.Uint64 // see [Index.Count]
 
@@ -26,6 +27,7 @@ type Index struct {
 	byService  [numBudgets]serviceLists // of the other budgets
 	full       map[instanceKey]struct{} // instances that have reached MaxTransitionsPerInstance
 	known      knownVersions
+	losses     losses
 	totals     [numBudgets]struct {
 		bytes  int
 		oldest uint64 // no record of the budget has a lower number
@@ -53,6 +55,7 @@ func (x *Index) Reset(history History) {
 	}
 	x.full = map[instanceKey]struct{}{}
 	x.known = knownVersions{services: map[string]int{}, versions: map[serviceVersion]int{}}
+	x.losses = losses{}
 	clear(x.totals[:])
 	for number, r := range history.Since(0) {
 		x.add(r, number)
@@ -64,6 +67,7 @@ func (x *Index) Reset(history History) {
 // the caller, which must count the record earlier in order to make room for it.
 func (x *Index) add(r Record, number uint64) []uint64 {
 	x.known.count(r, 1)
+	x.losses.add(r)
 	b := r.budget()
 	if b.isLimitedByService() {
 		return x.byService[b].add(r.Head().Service, number)
@@ -81,6 +85,7 @@ func (x *Index) add(r Record, number uint64) []uint64 {
 func (x *Index) remove(history History, number uint64) History {
 	r := history.At(number)
 	x.known.count(r, -1)
+	x.losses.remove(r)
 	b := r.budget()
 	x.totals[b].bytes -= sizeOf(r)
 	if b.isLimitedByService() {

@@ -1,0 +1,316 @@
+package condition
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/node/calls"
+	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/store/catalog"
+	"github.com/musterhq/muster/store/history"
+)
+
+const (
+	// LossPeriod is how long a service stays down after it has lost its last instance.
+	LossPeriod = 24 * time.Hour
+
+	// MaxStateAge is how old the state may be. An older one could hide an outage.
+	MaxStateAge = 5 * time.Second
+
+	// A service whose instances are healthy is down if at least minDownRatio of its calls fail, and
+	// these are at least minDownFailures. A few failures of a quiet service only degrade it.
+	minDownRatio    = 0.9
+	minDownFailures = 5
+)
+
+// Evidence is what a node knows about the services.
+type Evidence struct {
+	State *catalog.State
+	Age   time.Duration // of the state
+
+	Losses         map[string]*history.Transition // within the [LossPeriod]; see [history.Index.Losses]
+	LatestFailover func(service string) *history.Failover
+
+	// Reports must include the services of [WithoutHeartbeats].
+	Reports        calls.Failures
+	ReportInterval time.Duration
+
+	// Counted has the services whose calls fail according to the counters of the incidents. They
+	// stand in for reports that were dropped, or lost with a node.
+	Counted           map[string]calls.Counts
+	IsCountedComplete bool
+}
+
+// Query selects the content of a list.
+type Query struct {
+	Service       string // empty for all
+	OmitPlain     bool   // see [api.ServiceCondition.IsPlain]
+	OmitReceivers bool
+}
+
+// Reader says what the reader of a list may know.
+type Reader struct {
+	MayList    func(service string) bool
+	MaySeeCall func(from, to string) bool
+}
+
+// service is the evidence about one service, and the decision.
+type service struct {
+	api.ServiceCondition
+	registered *catalog.Service // nil without instances
+	roster     *roster
+	loss       *history.Transition // can be nil
+	reported   *calls.Called       // nil if nothing has failed
+	counts     calls.Counts        // of the reports, or else of the counters
+
+	victims []string // the services in trouble that blame this one
+}
+
+// List decides the conditions. The maps in the result are shared, and must not be changed.
+func (e *Evidence) List(q Query, reader Reader) api.ConditionList {
+	list := api.ConditionList{
+		Index:    e.State.Index(),
+		Counts:   map[api.Condition]int{},
+		Services: []api.ServiceCondition{},
+	}
+	for _, c := range api.Conditions {
+		list.Counts[c] = 0
+	}
+
+	// Most services are plain. Only the others take part in the search for a cause.
+	notable := map[string]*service{}
+	add := func(s *service) {
+		if q.Service != "" && q.Service != s.Service {
+			return
+		}
+		list.Counts[s.Condition]++
+		if !q.OmitReceivers {
+			s.Receivers = s.receivers()
+		}
+		if !q.OmitPlain || !s.IsPlain() {
+			list.Services = append(list.Services, s.ServiceCondition)
+		}
+	}
+	consider := func(name string, registered *catalog.Service) {
+		if !reader.MayList(name) {
+			return
+		}
+		switch s := e.decide(name, registered); {
+		case s.Condition == "":
+		case s.IsPlain() && s.reported == nil:
+			add(&s)
+		default:
+			notable[name] = new(s)
+		}
+	}
+	for registered := range e.State.Services() {
+		consider(registered.Name(), registered)
+	}
+	for _, name := range e.unregistered() {
+		consider(name, nil)
+	}
+
+	if first := e.traceFailures(notable, reader.MaySeeCall); q.Service == "" || q.Service == first {
+		list.CheckFirst = first
+	}
+	for _, s := range notable {
+		add(s)
+	}
+	slices.SortFunc(list.Services, func(a, b api.ServiceCondition) int { return cmp.Compare(a.Service, b.Service) })
+	return list
+}
+
+// unregistered returns the services without instances that may be down.
+func (e *Evidence) unregistered() []string {
+	names := slices.Collect(maps.Keys(e.Losses))
+	names = slices.AppendSeq(names, maps.Keys(e.Reports.Services))
+	names = slices.AppendSeq(names, maps.Keys(e.Counted))
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return e.State.Service(name) != nil })
+}
+
+// decide leaves the condition empty for a service that has gone on purpose, or has never existed.
+func (e *Evidence) decide(name string, registered *catalog.Service) service {
+	s := service{
+		registered: registered,
+		roster:     rosterOf(registered),
+		loss:       e.Losses[name],
+		reported:   e.Reports.Services[name],
+	}
+	s.Service = name
+	s.Instances = s.roster.instances
+	s.Receiving = s.roster.receiving
+	s.Idle = s.roster.idle
+	s.Split = s.roster.split
+	s.addCalls(e.Counted[name])
+
+	if s.Receiving == 0 {
+		s.decideWithoutReceivers()
+	} else {
+		s.decideWithReceivers(e)
+	}
+	if s.Condition != "" {
+		s.Message = s.describe()
+		e.doubt(&s)
+	}
+	return s
+}
+
+func (s *service) set(c api.Condition, cause api.Cause, since time.Time) {
+	s.Condition = c
+	s.Cause = cause
+	s.Since = since.UTC()
+}
+
+func (s *service) callsFail() bool { return s.FailedRatio > 0 }
+
+func (s *service) decideWithoutReceivers() {
+	r := s.roster
+	isServing := r.onlyLacksHeartbeats() && s.counts.Calls > 0 && !s.callsFail()
+	switch {
+	case r.instances > 0 && r.maintenance.count == r.instances:
+		s.set(api.ConditionMaintenance, api.CauseMaintenance, r.maintenance.last)
+	case r.lacksMTLS:
+		s.set(api.ConditionDown, api.CauseNoIdentity, time.Time{})
+	case isServing:
+		s.set(api.ConditionDegraded, api.CauseNoHeartbeats, r.lost.last)
+	case r.lost.count > 0:
+		s.set(api.ConditionDown, api.CauseUnhealthy, r.lost.last)
+	case s.loss != nil: // A process in a crash loop may be starting again.
+		s.set(api.ConditionDown, causeOfLoss(s.loss), time.Unix(0, s.loss.Began()))
+	case s.callsFail() && r.instances == 0:
+		s.set(api.ConditionDown, api.CauseNotRegistered, time.Time{})
+	case s.callsFail():
+		s.set(api.ConditionDown, api.CauseCallsFailing, time.Time{})
+	case r.instances > 0:
+		s.set(api.ConditionUnknown, api.CauseStarting, r.starting.first)
+	}
+}
+
+func causeOfLoss(t *history.Transition) api.Cause {
+	switch t.Cause.Code {
+	case history.CauseExited:
+		return api.CauseCrashed
+	case history.CauseStartFailed:
+		return api.CauseStartFailed
+	default:
+		return api.CauseRemoved
+	}
+}
+
+func (s *service) decideWithReceivers(e *Evidence) {
+	r := s.roster
+	switch {
+	case s.FailedRatio >= minDownRatio && s.counts.Failed >= minDownFailures:
+		s.set(api.ConditionDown, api.CauseCallsFailing, time.Time{})
+	case s.callsFail():
+		s.set(api.ConditionDegraded, api.CauseCallsFailing, time.Time{})
+	case r.onlyRejected:
+		s.set(api.ConditionDegraded, api.CauseRejectedVersion, time.Time{})
+	case s.FailingVersion != "":
+		s.set(api.ConditionDegraded, api.CauseVersionFailing, time.Time{})
+	case slices.ContainsFunc(s.FailedTries, isFailing):
+		s.set(api.ConditionDegraded, api.CauseInstanceFailing, time.Time{})
+	case !r.copiedSince.IsZero() && hasFailedOver(e.LatestFailover(s.Service)):
+		s.set(api.ConditionDegraded, api.CauseFailover, r.copiedSince)
+	case r.lost.count > 0:
+		s.set(api.ConditionDegraded, api.CauseUnhealthy, r.lost.first)
+	default:
+		s.Condition = api.ConditionWorking
+	}
+}
+
+func isFailing(i api.InstanceFailures) bool { return i.Failing }
+
+// hasFailedOver tells a failover from a service that runs only at another site. Without a record,
+// nothing shows that the service has never run here.
+func hasFailedOver(latest *history.Failover) bool { return latest == nil || !latest.RemoteOnly }
+
+// doubt withdraws a decision whose evidence is incomplete. Missing reports can't undo a failure that
+// is known, whereas an old state can be wrong in both directions.
+func (e *Evidence) doubt(s *service) {
+	lacksReports := len(e.Reports.SilentNodes) > 0 || (e.Reports.HasDropped && !e.IsCountedComplete)
+	switch {
+	case e.Age > MaxStateAge:
+		s.Message = describeStale(s.Condition, s.Message)
+		s.set(api.ConditionUnknown, api.CauseStaleState, time.Time{})
+	case s.Condition == api.ConditionWorking && lacksReports:
+		s.Message = joinProblems(describeMissing(e.Reports.SilentNodes), s.Message)
+		s.set(api.ConditionUnknown, api.CauseMissingReports, time.Time{})
+	}
+}
+
+// addCalls sets the fields that describe failed calls and tries.
+func (s *service) addCalls(counted calls.Counts) {
+	if s.reported != nil {
+		s.counts = s.reported.Counts
+	}
+	if !api.IsFailing(s.counts.FailedRatio()) && counted.Failed > 0 {
+		s.counts = counted
+	}
+	if ratio := s.counts.FailedRatio(); api.IsFailing(ratio) {
+		s.FailedRatio = ratio
+	}
+	if s.reported == nil || s.registered == nil {
+		return
+	}
+	for _, i := range s.reported.Tries.Instances {
+		if s.roster.receives(s.registered.Get(i.ID)) {
+			s.FailedTries = append(s.FailedTries, i)
+		}
+	}
+	if version := s.reported.Tries.OutlierVersion(); version != "" && s.failsAsAWhole(version) {
+		s.FailingVersion = version
+	}
+}
+
+// failsAsAWhole reports whether the failures of an outlier version are better described by its name
+// than by those of its instances. A version that gets no more traffic counts only while its failures
+// are the cause of failing calls.
+func (s *service) failsAsAWhole(version string) bool {
+	var instances, receiving, failed int
+	for i := range s.registered.Instances() {
+		if i.Version() != version {
+			continue
+		}
+		instances++
+		if s.roster.receives(i) {
+			receiving++
+		}
+		if slices.ContainsFunc(s.reported.Tries.Instances, func(f api.InstanceFailures) bool { return f.ID == i.ID }) {
+			failed++
+		}
+	}
+	if receiving == 0 && !s.callsFail() {
+		return false
+	}
+	if instances == 1 && !hasOwnShare(s.registered.Policy(), version) {
+		return false
+	}
+	// Reports name only the few instances that fail most, so they can't name all of a large version.
+	return 2*failed > instances || failed >= callreport.MaxInstances
+}
+
+func hasOwnShare(policy *registry.Policy, version string) bool {
+	if policy == nil {
+		return false
+	}
+	_, isListed := policy.Split[version]
+	return isListed || !policy.Rollouts.InBaseline(version)
+}
+
+func (s *service) receivers() (ids []string) {
+	if s.Receiving == 0 {
+		return nil
+	}
+	for i := range s.registered.Instances() {
+		if s.roster.receives(i) {
+			ids = append(ids, i.ID)
+		}
+	}
+	return ids
+}

@@ -1,0 +1,46 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
+	"github.com/musterhq/muster/node/condition"
+)
+
+// Conditions says whether the services that the caller may read are working. Like [Node.Calls], it
+// ignores [Access.Public], and waits for other nodes. Do not change the maps in the result.
+func (v View) Conditions(ctx context.Context, q condition.Query) (list api.ConditionList, err error) {
+	n := v.node
+	own := v.caller.withoutPublic()
+	if err := n.authorizeList(own, q.Service); err != nil {
+		return list, err
+	}
+	if err := v.caller.Reserve(nil, reportMemory); err != nil {
+		return list, err
+	}
+
+	instances := v.state.Len()
+	window := max(callreport.RecentWindow, n.callMonitor.ShortestWindow(instances))
+	receives := func(service, id string) bool { return condition.Receives(v.state, service, id) }
+	counted := n.incidents.Recent()
+	evidence := condition.Evidence{
+		State:             v.state,
+		Age:               v.Age,
+		Losses:            n.machine.Losses(time.Now().Add(-condition.LossPeriod)),
+		LatestFailover:    n.machine.LatestFailover,
+		Reports:           n.callMonitor.Failures(ctx, window, condition.WithoutHeartbeats(v.state), receives),
+		ReportInterval:    n.callMonitor.NextReport(instances),
+		Counted:           counted.Failing,
+		IsCountedComplete: counted.IsComplete,
+	}
+	err = n.Compute(ctx, v.caller, func(context.Context) error {
+		list = evidence.List(q, condition.Reader{
+			MayList:    n.readable(own),
+			MaySeeCall: func(from, to string) bool { return n.maySeeCall(v.caller, from, to) },
+		})
+		return nil
+	})
+	return list, err
+}
