@@ -17,8 +17,15 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// sampleMemory is the memory of one sample and its line of text, without the name of the service.
-const sampleMemory = 400
+const (
+	// removedServiceTime is how long the instances of a service are shown after its last one was
+	// deregistered. A sync can't tell whether that was on purpose, so an alert must be able to fire.
+	removedServiceTime = time.Hour
+
+	// sampleMemory is the memory of one sample and its line of text, without the name of the
+	// service.
+	sampleMemory = 400
+)
 
 // showServiceMetrics returns the condition, the instances and the recent calls of each service that
 // the caller may read, for the whole cluster.
@@ -64,10 +71,8 @@ func encodeServiceMetrics(
 		return nil, err
 	}
 	shown := withoutInventedNames(view, conditions.Services)
-	for _, s := range shown {
-		if s.Instances == 0 {
-			services = append(services, api.ServiceSummary{Name: s.Service})
-		}
+	for _, name := range withoutInstances(view, shown, callsTo) {
+		services = append(services, api.ServiceSummary{Name: name})
 	}
 
 	instances := newGauge("muster_service_instances",
@@ -133,6 +138,23 @@ func withoutInventedNames(view node.View, services []api.ServiceCondition) []api
 	return slices.DeleteFunc(services, func(s api.ServiceCondition) bool {
 		return s.Cause == api.CauseNotRegistered && !removed[s.Service]
 	})
+}
+
+// withoutInstances returns the sorted services that have no instance, but are down, were recently
+// removed or are still called.
+func withoutInstances(view node.View, shown []api.ServiceCondition, callsTo map[string]api.CallStats) (names []string) {
+	for _, s := range shown {
+		if s.Instances == 0 {
+			names = append(names, s.Service)
+		}
+	}
+	for s := range view.RemovedServices() {
+		if time.Since(s.ChangedAt().Time()) < removedServiceTime || callsTo[s.Name()].Rate > 0 {
+			names = append(names, s.Name())
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
 }
 
 func conditionGauge(caller node.Caller, services []api.ServiceCondition) (gauge, error) {

@@ -53,6 +53,7 @@ func TestServiceMetrics(t *testing.T) {
 		f.call("PUT", api.PathInstance("payments", "a")+"/maintenance", `{"enabled": true}`).wantStatus(200)
 		f.reportCallsTo("payments", "invented")
 		f.wantServiceMetrics("", []string{
+			`muster_service_condition{cause="calls_failing",condition="degraded",service="payments"} 1`,
 			`muster_service_instances{service="payments",status="healthy"} 3`,
 			`muster_service_instances{service="payments",status="unhealthy"} 2`,
 			`muster_service_instances{service="payments",status="unknown"} 0`,
@@ -115,6 +116,24 @@ func TestServiceMetricsShowARemovedServiceForAnHourOrWhileItIsCalled(t *testing.
 		f.wantServiceMetrics(`"healthy"`, shown)
 		f.register("payments", "payments-1")
 		f.wantServiceMetrics(`"healthy"`, []string{`muster_service_instances{service="payments",status="healthy"} 1`})
+	})
+}
+
+func TestServiceMetricsShowACrashedServiceAsDownForADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t)
+		for _, service := range []string{"crashed", "stopped"} {
+			f.register(service, "a")
+		}
+		f.call("DELETE", api.PathInstance("crashed", "a")+"?exit_signal=SIGKILL", "").wantStatus(200)
+		f.deregister("stopped", "a")
+		down := []string{`muster_service_condition{cause="crashed",condition="down",service="crashed"} 1`}
+		f.wantServiceMetrics("condition", down)
+		time.Sleep(23 * time.Hour)
+		f.wantServiceMetrics("condition", down)
+		f.wantServiceMetrics(`"healthy"`, []string{`muster_service_instances{service="crashed",status="healthy"} 0`})
+		time.Sleep(time.Hour)
+		f.wantServiceMetrics("crashed", nil)
 	})
 }
 

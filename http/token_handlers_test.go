@@ -65,8 +65,8 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 	needs := map[string]string{
 		"discover": readPayments, "watchers": readPayments, "instance": readPayments, "watch": readPayments,
 		"calls": readPayments, "call_series": readPayments, "transitions": readPayments, "history_events": readPayments,
-		"prometheus_targets": readPayments,
-		"register":           writePayments, "register_as": writePayments, "deregister": writePayments,
+		"prometheus_targets": readPayments, "conditions": readPayments,
+		"register": writePayments, "register_as": writePayments, "deregister": writePayments,
 		"report_health": writePayments, "failed_start": writePayments,
 		"set_maintenance": writePayments, "heartbeat": writePayments, "heartbeats": writePayments,
 		"batch":  writePayments,
@@ -137,7 +137,7 @@ func TestEveryRouteNeedsItsPermission(t *testing.T) {
 				tooLittle = f.token("little", permissions[permission][1])
 			}
 			switch name {
-			case "watch", "calls", "call_series", "transitions", "history_events", "prometheus_targets":
+			case "watch", "calls", "call_series", "conditions", "transitions", "history_events", "prometheus_targets":
 				path += "?service=payments"
 			case "revoke_token":
 				path = api.PathTokens + "/" + expired.id

@@ -10,11 +10,10 @@ import (
 )
 
 // Conditions says whether the services that the caller may read are working. Like [Node.Calls], it
-// ignores [Access.Public], and waits for other nodes. Do not change the maps in the result.
+// waits for other nodes. Do not change the maps in the result.
 func (v View) Conditions(ctx context.Context, q condition.Query) (list api.ConditionList, err error) {
 	n := v.node
-	own := v.caller.withoutPublic()
-	if err := n.authorizeList(own, q.Service); err != nil {
+	if err := n.authorizeList(v.caller, q.Service); err != nil {
 		return list, err
 	}
 	if err := v.caller.Reserve(nil, reportMemory); err != nil {
@@ -37,8 +36,9 @@ func (v View) Conditions(ctx context.Context, q condition.Query) (list api.Condi
 	}
 	err = n.Compute(ctx, v.caller, func(context.Context) error {
 		list = evidence.List(q, condition.Reader{
-			MayList:    n.readable(own),
-			MaySeeCall: func(from, to string) bool { return n.maySeeCall(v.caller, from, to) },
+			MayList:        v.mayRead,
+			MaySeeActivity: n.readable(v.caller.withoutPublic()),
+			MaySeeCall:     func(from, to string) bool { return n.maySeeCall(v.caller, from, to) },
 		})
 		return nil
 	})

@@ -100,14 +100,22 @@ groups:
     rules:
       - alert: MusterServiceDown
         expr: |
-          max by (job, service) (muster_service_instances{status="healthy"}) == 0
+          max by (job, service) (muster_service_condition{condition="down"})
           or (
             max by (job, service) (ALERTS{alertname="MusterServiceDown", alertstate="firing"})
             and on (job) max by (job) (up) == 0
           )
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "{{ $labels.service }} has no healthy instances. Run 'muster why {{ $labels.service }}'."}
+        annotations: {summary: "{{ $labels.service }} is down. Run 'muster why {{ $labels.service }}'."}
+      - alert: MusterServiceGone
+        # A service whose instances were all deregistered has no condition. But a sync also deregisters a container that has crashed.
+        expr: |
+          max by (job, service) (muster_service_instances{status="healthy"}) == 0
+          unless on (job, service) muster_service_condition
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.service }} has no instances left. If that is unexpected, run 'muster why {{ $labels.service }}'."}
       - alert: MusterServiceHighErrorRate
         # The second line ignores a single failed call, which stays in the figures of a large registry for 5 minutes.
         # A node that stops loses its call reports. So the alert also keeps firing for 2 minutes, until the callers have reported again.

@@ -83,14 +83,17 @@ tests:
           - exp_labels: {severity: warning, instance: alone}
             exp_annotations: {summary: The proxy alone cannot reach the registry and is routing to cached instances.}
 
-  - name: all instances go into maintenance in one of two clusters, while n3 is cut off
+  - name: a service is down in one of two clusters while n3 is cut off, one is in maintenance, and one is deregistered
     interval: 1m
     input_series:
+      - {series: 'muster_service_condition{job="muster-services", instance="n1", service="web", condition="down"}', values: _ 1 1 1 stale}
+      - {series: 'muster_service_condition{job="muster-services", instance="n1", service="web", condition="working"}', values: 1 stale _ _ 1}
+      - {series: 'muster_service_condition{job="muster-services", instance="n3", service="web", condition="working"}', values: 1 stale}
+      - {series: 'muster_service_condition{job="eu-services", instance="m1", service="web", condition="working"}', values: 1x4}
+      - {series: 'muster_service_condition{job="muster-services", instance="n1", service="db", condition="maintenance"}', values: 1x4}
       - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="healthy"}', values: 2 0 0 0 2}
-      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="maintenance"}', values: 0 2 2 2 0}
-      - {series: 'muster_service_instances{job="muster-services", instance="n2", service="web", status="healthy"}', values: 2 0 0 0 2}
-      - {series: 'muster_service_instances{job="muster-services", instance="n3", service="web", status="healthy"}', values: 2 stale}
-      - {series: 'muster_service_instances{job="eu-services", instance="m1", service="web", status="healthy"}', values: 2x4}
+      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="db", status="healthy"}', values: 0x4}
+      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="old", status="healthy"}', values: 0x4}
       - {series: 'up{job="muster-services", instance="n1"}', values: 1x4}
       - {series: 'up{job="muster-services", instance="n3"}', values: 1 0x3}
     alert_rule_test:
@@ -99,14 +102,19 @@ tests:
         eval_time: 2m
         exp_alerts: &down
           - exp_labels: {severity: critical, job: muster-services, service: web}
-            exp_annotations: {summary: "web has no healthy instances. Run 'muster why web'."}
+            exp_annotations: {summary: "web is down. Run 'muster why web'."}
       - {alertname: MusterServiceDown, eval_time: 4m, exp_alerts: []}
+      - alertname: MusterServiceGone
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: muster-services, service: old}
+            exp_annotations: {summary: "old has no instances left. If that is unexpected, run 'muster why old'."}
       - {alertname: MusterNodeNotReady, eval_time: 4m, exp_alerts: []}
 
   - name: alerts keep firing while no node responds, and end when the service is retired
     interval: 1m
     input_series:
-      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="healthy"}', values: 0x4 stale _ _ _ 0 stale}
+      - {series: 'muster_service_condition{job="muster-services", instance="n1", service="web", condition="down"}', values: 1x4 stale _ _ _ 1 stale}
       - {series: 'muster_service_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 5x4 stale _ _ _ 5 stale}
       - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 5x4 stale _ _ _ 5 stale}
       - {series: 'up{job="muster-services", instance="n1"}', values: 1x4 0x3 1x3}
@@ -125,7 +133,7 @@ tests:
   - name: no alert begins while no node responds
     interval: 1m
     input_series:
-      - {series: 'muster_service_instances{job="muster-services", instance="n1", service="web", status="healthy"}', values: 0 stale}
+      - {series: 'muster_service_condition{job="muster-services", instance="n1", service="web", condition="down"}', values: 1 stale}
       - {series: 'muster_service_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 5 stale}
       - {series: 'muster_service_failed_calls_per_second{job="muster-services", instance="n1", service="web"}', values: 5 stale}
       - {series: 'up{job="muster-services", instance="n1"}', values: 1 0x4}

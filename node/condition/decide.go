@@ -54,7 +54,12 @@ type Query struct {
 
 // Reader says what the reader of a list may know.
 type Reader struct {
-	MayList    func(service string) bool
+	MayList func(service string) bool
+
+	// MaySeeActivity reports whether the reader may know the history of a service and the calls to it.
+	// Otherwise the condition follows from the instances alone.
+	MaySeeActivity func(service string) bool
+
 	MaySeeCall func(from, to string) bool
 }
 
@@ -66,6 +71,8 @@ type service struct {
 	loss       *history.Transition // can be nil
 	reported   *calls.Called       // nil if nothing has failed
 	counts     calls.Counts        // of the reports, or else of the counters
+
+	hasFailedOver bool
 
 	victims []string // the services in trouble that blame this one
 }
@@ -99,7 +106,7 @@ func (e *Evidence) List(q Query, reader Reader) api.ConditionList {
 		if !reader.MayList(name) {
 			return
 		}
-		switch s := e.decide(name, registered); {
+		switch s := e.decide(name, registered, reader.MaySeeActivity(name)); {
 		case s.Condition == "":
 		case s.IsPlain() && s.reported == nil:
 			add(&s)
@@ -134,28 +141,28 @@ func (e *Evidence) unregistered() []string {
 }
 
 // decide leaves the condition empty for a service that has gone on purpose, or has never existed.
-func (e *Evidence) decide(name string, registered *catalog.Service) service {
-	s := service{
-		registered: registered,
-		roster:     rosterOf(registered),
-		loss:       e.Losses[name],
-		reported:   e.Reports.Services[name],
-	}
+func (e *Evidence) decide(name string, registered *catalog.Service, seesActivity bool) service {
+	s := service{registered: registered, roster: rosterOf(registered)}
 	s.Service = name
 	s.Instances = s.roster.instances
 	s.Receiving = s.roster.receiving
 	s.Idle = s.roster.idle
 	s.Split = s.roster.split
-	s.addCalls(e.Counted[name])
+	if seesActivity {
+		s.loss = e.Losses[name]
+		s.reported = e.Reports.Services[name]
+		s.hasFailedOver = !s.roster.copiedSince.IsZero() && isFailover(e.LatestFailover(name))
+		s.addCalls(e.Counted[name])
+	}
 
 	if s.Receiving == 0 {
 		s.decideWithoutReceivers()
 	} else {
-		s.decideWithReceivers(e)
+		s.decideWithReceivers()
 	}
 	if s.Condition != "" {
 		s.Message = s.describe()
-		e.doubt(&s)
+		e.doubt(&s, seesActivity)
 	}
 	return s
 }
@@ -202,7 +209,7 @@ func causeOfLoss(t *history.Transition) api.Cause {
 	}
 }
 
-func (s *service) decideWithReceivers(e *Evidence) {
+func (s *service) decideWithReceivers() {
 	r := s.roster
 	switch {
 	case s.FailedRatio >= minDownRatio && s.counts.Failed >= minDownFailures:
@@ -215,7 +222,7 @@ func (s *service) decideWithReceivers(e *Evidence) {
 		s.set(api.ConditionDegraded, api.CauseVersionFailing, time.Time{})
 	case slices.ContainsFunc(s.FailedTries, isFailing):
 		s.set(api.ConditionDegraded, api.CauseInstanceFailing, time.Time{})
-	case !r.copiedSince.IsZero() && hasFailedOver(e.LatestFailover(s.Service)):
+	case s.hasFailedOver:
 		s.set(api.ConditionDegraded, api.CauseFailover, r.copiedSince)
 	case r.lost.count > 0:
 		s.set(api.ConditionDegraded, api.CauseUnhealthy, r.lost.first)
@@ -226,21 +233,29 @@ func (s *service) decideWithReceivers(e *Evidence) {
 
 func isFailing(i api.InstanceFailures) bool { return i.Failing }
 
-// hasFailedOver tells a failover from a service that runs only at another site. Without a record,
+// isFailover tells a failover from a service that runs only at another site. Without a record,
 // nothing shows that the service has never run here.
-func hasFailedOver(latest *history.Failover) bool { return latest == nil || !latest.RemoteOnly }
+func isFailover(latest *history.Failover) bool { return latest == nil || !latest.RemoteOnly }
 
 // doubt withdraws a decision whose evidence is incomplete. Missing reports can't undo a failure that
 // is known, whereas an old state can be wrong in both directions.
-func (e *Evidence) doubt(s *service) {
-	lacksReports := len(e.Reports.SilentNodes) > 0 || (e.Reports.HasDropped && !e.IsCountedComplete)
+func (e *Evidence) doubt(s *service, seesActivity bool) {
+	lacksReports := func(why string) {
+		s.Message = joinProblems("call reports are missing, because "+why, s.Message)
+		s.set(api.ConditionUnknown, api.CauseMissingReports, time.Time{})
+	}
 	switch {
 	case e.Age > MaxStateAge:
-		s.Message = describeStale(s.Condition, s.Message)
+		s.Message = "this node has lost contact with the leader; last known condition: " +
+			string(s.Condition) + inParentheses(s.Message)
 		s.set(api.ConditionUnknown, api.CauseStaleState, time.Time{})
-	case s.Condition == api.ConditionWorking && lacksReports:
-		s.Message = joinProblems(describeMissing(e.Reports.SilentNodes), s.Message)
-		s.set(api.ConditionUnknown, api.CauseMissingReports, time.Time{})
+	case s.Condition != api.ConditionWorking:
+	case !seesActivity:
+		lacksReports("the token has no read permission for this service")
+	case len(e.Reports.SilentNodes) > 0:
+		lacksReports(wordList(e.Reports.SilentNodes) + " did not respond")
+	case e.Reports.HasDropped && !e.IsCountedComplete:
+		lacksReports("a node had no room for them")
 	}
 }
 

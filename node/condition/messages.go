@@ -254,14 +254,3 @@ func describeCauses(services []string) string {
 func describeVictims(services []string) string {
 	return "calls from " + wordList(services) + " are failing"
 }
-
-func describeStale(last api.Condition, message string) string {
-	return "this node has lost contact with the leader; last known condition: " + string(last) + inParentheses(message)
-}
-
-func describeMissing(silentNodes []string) string {
-	if len(silentNodes) == 0 {
-		return "call reports are missing, because a node had no room for them"
-	}
-	return "call reports are missing, because " + wordList(silentNodes) + " did not respond"
-}

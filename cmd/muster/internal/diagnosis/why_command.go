@@ -85,7 +85,7 @@ func runWhy(ctx context.Context, p *cli.Program, query apiclient.TransitionQuery
 		return err
 	}
 	// Failures take 30 s to become an incident, so mention those that are not in the history yet.
-	p.RecentCalls(ctx, query.Service)
+	p.HintTrouble(ctx, query.Service)
 	if len(list.Events) == 0 {
 		p.Hintf("no events found; check the name and the time range")
 	}

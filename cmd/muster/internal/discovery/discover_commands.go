@@ -1,11 +1,9 @@
 package discovery
 
 import (
-	"fmt"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -40,6 +38,10 @@ func (q *queryFlags) addTo(flags *pflag.FlagSet) {
 		`select only instances that match an expression, such as '"v2" in tags and zone != "eu-1a"'`)
 }
 
+func (q *queryFlags) isFiltered() bool {
+	return len(q.tags)+len(q.zone)+len(q.metadata)+len(q.filter) > 0
+}
+
 func (q *queryFlags) query() apiclient.Query {
 	return apiclient.Query{
 		Tags:         q.tags,
@@ -48,96 +50,6 @@ func (q *queryFlags) query() apiclient.Query {
 		Filter:       q.filter,
 		Status:       registry.Status(q.status.Value),
 		Linearizable: q.consistent,
-	}
-}
-
-// Services returns the command 'muster services'.
-func Services(p *cli.Program) *cobra.Command {
-	q := newQueryFlags()
-	cmd := &cobra.Command{
-		Use:   "services",
-		Short: "List all services",
-		Long: `List all services with their instance counts. If a filter is given, only matching instances are counted.
-
-If calls were reported in the last minute, the table also shows the call rate and the failure rate, which are not
-affected by filters. Use 'muster calls' to see the causes of failures or to get these statistics as JSON.
-
-The table also shows rollouts that are in progress or ended within the last day. If a service has failed over to another
-site, the table shows that site and the time of the failover.`,
-		Args: cli.ExactArgs(),
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			call := apiclient.ListServices(q.query())
-			return cli.Send(cmd.Context(), p, call, func(r apiclient.Response[api.ServiceList]) string {
-				return showServices(r.Body.Services, p.RecentCalls(cmd.Context(), ""))
-			})
-		},
-	}
-	q.addTo(cmd.Flags())
-	cli.AddConsistentFlag(cmd.Flags(), &q.consistent)
-	return cmd
-}
-
-func showServices(services []api.ServiceSummary, calls []api.ServiceCalls) string {
-	header := []string{"SERVICE", "INSTANCES", "HEALTHY"}
-	if len(calls) > 0 {
-		header = append(header, "CALLS/S", "FAILED")
-	}
-	hasRollouts := slices.ContainsFunc(services, func(s api.ServiceSummary) bool {
-		return showRollout(s.Rollout) != ""
-	})
-	if hasRollouts {
-		header = append(header, "ROLLOUT")
-	}
-	hasSites := slices.ContainsFunc(services, func(s api.ServiceSummary) bool { return len(s.ServedFrom) > 0 })
-	if hasSites {
-		header = append(header, "SERVED FROM")
-	}
-	byService := map[string]api.ServiceCalls{}
-	for _, c := range calls {
-		byService[c.Service] = c
-	}
-	var rows [][]string
-	for _, s := range services {
-		row := []string{s.Name, strconv.Itoa(s.Instances), strconv.Itoa(s.Healthy)}
-		if c, called := byService[registry.FoldName(s.Name)]; called {
-			row = append(row, cli.FormatNumber(c.Rate), api.Percent(c.FailedRatio))
-		} else if len(calls) > 0 {
-			row = append(row, "", "")
-		}
-		if hasRollouts {
-			row = append(row, showRollout(s.Rollout))
-		}
-		if hasSites {
-			row = append(row, showSites(s.ServedFrom))
-		}
-		rows = append(rows, append(row, strings.Join(s.Tags, ",")))
-	}
-	return cli.NarrowTable(append(header, "TAGS"), rows, "TAGS", "ROLLOUT")
-}
-
-// showSites returns, for example, "west since 02:51:07".
-func showSites(sites []api.SiteSummary) string {
-	var parts []string
-	for _, s := range sites {
-		parts = append(parts, s.Site+" since "+cli.LocalTime(s.Since.Time()))
-	}
-	return strings.Join(parts, ", ")
-}
-
-// showRollout returns "" unless a rollout is running or recent.
-func showRollout(r *api.RolloutSummary) string {
-	const recent = 24 * time.Hour
-	switch {
-	case r == nil:
-		return ""
-	case r.State == registry.RolloutRunning:
-		return fmt.Sprintf("%s at %g%%", r.Version, r.Share)
-	case time.Since(r.Since.Time()) >= recent:
-		return ""
-	case r.State == registry.RolloutSkipped:
-		return r.Version + " accepted (rollout skipped)"
-	default:
-		return r.Version + " " + cli.ShowRolloutState(r.State)
 	}
 }
 

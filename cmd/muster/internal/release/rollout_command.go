@@ -232,8 +232,7 @@ func showVerdict(ctx context.Context, p *cli.Program, r api.Rollout) error {
 	if !r.State.Accepted() {
 		return errors.Join(p.Print(r, ""), rejection(r))
 	}
-	// A version can pass with one broken instance, because callers avoid that instance. RecentCalls
-	// is called only for the hint that it prints about such instances.
-	p.RecentCalls(ctx, r.Service)
+	// A version can pass with one broken instance, because callers avoid that instance.
+	p.HintTrouble(ctx, r.Service)
 	return p.Print(r, Verdict(r))
 }

@@ -138,6 +138,7 @@ func showSplit(ctx context.Context, p *cli.Program, s cli.Service) error {
 	}
 	split := s.Policy.EffectiveSplit(slices.Values(s.Instances))
 	measured := map[string][]string{}
+	p.HintTrouble(ctx, s.Policy.Service)
 	for _, calls := range p.RecentCalls(ctx, s.Policy.Service) {
 		for _, v := range calls.Versions {
 			measured[v.Version] = []string{
