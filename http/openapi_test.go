@@ -192,6 +192,7 @@ func TestEveryFieldIsInOpenAPI(t *testing.T) {
 		api.HeartbeatResponse{}, api.ServiceList{}, api.MaintenanceList{}, api.Delta{}, api.Bookmark{}, api.Hello{},
 		api.AckRequest{},
 		api.TransitionList{}, api.WatcherList{}, api.CallList{}, api.CallSeries{}, api.Cluster{},
+		api.ConditionList{},
 		api.ClusterAddresses{}, api.HistoryEventList{},
 		api.Self{}, api.Diagnosis{}, api.ClusterEventList{}, api.InitClusterRequest{}, api.InitClusterResponse{},
 		api.TransferRequest{},

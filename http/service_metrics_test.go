@@ -119,7 +119,7 @@ func TestServiceMetricsShowARemovedServiceForAnHourOrWhileItIsCalled(t *testing.
 	})
 }
 
-func TestServiceMetricsShowACrashedServiceAsDownForADay(t *testing.T) {
+func TestServiceMetricsShowACrashedServiceAsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t)
 		for _, service := range []string{"crashed", "stopped"} {
@@ -129,11 +129,9 @@ func TestServiceMetricsShowACrashedServiceAsDownForADay(t *testing.T) {
 		f.deregister("stopped", "a")
 		down := []string{`muster_service_condition{cause="crashed",condition="down",service="crashed"} 1`}
 		f.wantServiceMetrics("condition", down)
-		time.Sleep(23 * time.Hour)
+		time.Sleep(61 * time.Minute)
 		f.wantServiceMetrics("condition", down)
 		f.wantServiceMetrics(`"healthy"`, []string{`muster_service_instances{service="crashed",status="healthy"} 0`})
-		time.Sleep(time.Hour)
-		f.wantServiceMetrics("crashed", nil)
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -271,7 +272,7 @@ func TestListsShowOnlyReadableServices(t *testing.T) {
 		}
 		for _, path := range []string{
 			api.PathServices, api.PathMaintenances, api.PathTransitions, api.PathCalls, api.PathPolicies,
-			"/v1/services/payments/watchers", api.PathHistoryEvents,
+			"/v1/services/payments/watchers", api.PathHistoryEvents, api.PathConditions,
 		} {
 			check(path, n.get(path, shop.header).wantStatus(200).Body.String())
 			if all := n.get(path, admin.header).Body.String(); !strings.Contains(all, "secret") {
@@ -511,6 +512,29 @@ func TestRestoreAndTokens(t *testing.T) {
 		f.call("PUT", api.PathSnapshot+"?tokens="+choice, snapshot).wantStatus(200)
 		if got := f.node.Machine.Tokens().Len(); got != want {
 			t.Errorf("with tokens=%s, the cluster has %d tokens, want %d", choice, got, want)
+		}
+	}
+}
+
+func TestConditionOfAPublicServiceShowsNeitherItsCallsNorItsHistory(t *testing.T) {
+	f := newFixture(t, secure("pay*"))
+	owner, other := f.token("owner", writes("pay*")).header, f.token("other", reads("orders")).header
+	f.register("payments", "a")
+	f.register("payroll", "a")
+	f.call("DELETE", api.PathInstance("payroll", "a")+"?exit_status=1", "", owner).wantStatus(200)
+	const report = `{"calls": [{"from": "web", "to": "payments", "period": "1m", "count": 2, "failed": 1}]}`
+	f.call("POST", api.PathHeartbeats, report, owner).wantStatus(200)
+
+	for header, want := range map[string][]api.Cause{
+		owner: {api.CauseCallsFailing, api.CauseCrashed},
+		other: {api.CauseMissingReports},
+	} {
+		var got []api.Cause
+		for _, s := range decode[api.ConditionList](f.get(api.PathConditions+"?brief=true", header)).Services {
+			got = append(got, s.Cause)
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("got the causes %q, want %q", got, want)
 		}
 	}
 }

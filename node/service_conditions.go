@@ -31,6 +31,7 @@ func (v View) Conditions(ctx context.Context, q condition.Query) (list api.Condi
 		LatestFailover:    n.machine.LatestFailover,
 		Reports:           n.callMonitor.Failures(ctx, window, condition.WithoutHeartbeats(v.state), receives),
 		ReportInterval:    n.callMonitor.NextReport(instances),
+		Window:            window,
 		Counted:           counted.Failing,
 		IsCountedComplete: counted.IsComplete,
 	}

@@ -58,13 +58,14 @@ VERSION  TRIES  SHARE  FAILED  P99  ERRORS
 SERVICE   INSTANCE  FAILED TRIES  LAST CAUSE
 payments  p2        100           status 503 (still failing)
 `)
-	if r := run(t, addr, "why payments").wantSuccess(); !strings.Contains(r.stderr, "p2 is failing (status 503)") {
+	if r := run(t, addr, "why payments").wantSuccess(); !strings.Contains(r.stderr, "p2 is failing with status 503") {
 		t.Errorf("got %q, want a hint about p2", r.stderr)
 	}
 	run(t, addr, "services").want(exitOK, `
-SERVICE   INSTANCES  HEALTHY  CALLS/S  FAILED  TAGS
-Payments  1          1        90       0%      -
-web       1          1        -        -       -
+SERVICE   INSTANCES  HEALTHY  CONDITION  CALLS/S  FAILED  TAGS  DETAILS
+bank      0          0        down       2        100%    -     100% of calls failing; no instances registered
+Payments  1          1        degraded   90       0%      -     p2 is failing with status 503
+web       1          1        working    -        -       -     -
 `)
 }
 

@@ -66,9 +66,9 @@ func TestSnapshotSaveAndRestore(t *testing.T) {
 	addr := serveCluster(t)
 	run(t, addr, "snapshot restore "+path).want(exitOK, "restored 3 instances in 2 services from "+path+" (index 2)\n")
 	run(t, addr, "services").want(exitOK, `
-SERVICE   INSTANCES  HEALTHY  TAGS
-orders    1          1        -
-payments  2          2        -
+SERVICE   INSTANCES  HEALTHY  CONDITION  TAGS
+orders    1          1        working    -
+payments  2          2        working    -
 `)
 	run(t, addr, "snapshot restore -o json "+path).want(exitOK, `
 {
@@ -143,7 +143,7 @@ func TestCorruptedSnapshotFile(t *testing.T) {
 			}
 		})
 	}
-	run(t, addr, "services").want(exitOK, "SERVICE  INSTANCES  HEALTHY  TAGS\n")
+	run(t, addr, "services").want(exitOK, "SERVICE  INSTANCES  HEALTHY  CONDITION  TAGS\n")
 }
 
 func TestFailedSaveKeepsOldFile(t *testing.T) {

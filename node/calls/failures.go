@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/api/callreport"
 )
 
 // maxQueriedServices limits the names in a query. With more, it selects all services.
@@ -36,8 +37,11 @@ type Called struct {
 	Counts
 	Tries       api.ServiceCalls // without Rate
 	FailedTries float64
-	FailingFor  time.Duration     // since the first report with a failed try began
 	Callees     map[string]Counts // the calls that the service has made, by the called service
+
+	// The ages of the first and the last report with a failed try, from the beginning of the first
+	// one's period and from the end of the last one's.
+	FirstFailure, LastFailure time.Duration
 }
 
 // Failures describes the services that have had failed calls or tries within a window, and the
@@ -95,12 +99,15 @@ func describeCalled(service string, byKind map[kind][]*total, receives Discovera
 		return c
 	}
 	c.Tries = summarizeService(service, calls.stats(0), byKind, receives)
+	failed := total{Newest: callreport.Window}
 	for _, t := range byKind[kindTries] {
 		if t.Failed > 0 {
-			c.FailedTries += t.Failed
-			c.FailingFor = max(c.FailingFor, t.Oldest)
+			failed.merge(t)
 		}
 	}
+	c.FailedTries = failed.Failed
+	c.FirstFailure = failed.Oldest
+	c.LastFailure = failed.Newest
 	return c
 }
 

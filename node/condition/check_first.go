@@ -26,8 +26,10 @@ func (e *Evidence) traceFailures(services map[string]*service, maySeeCall func(f
 	for _, name := range slices.Sorted(maps.Keys(services)) {
 		if s := services[name]; s.Condition.IsTrouble() {
 			troubled = append(troubled, s)
-			s.blame(services, maySeeCall)
 		}
+	}
+	for _, s := range troubled {
+		s.blame(services, maySeeCall)
 	}
 
 	var candidates []*service
@@ -35,11 +37,11 @@ func (e *Evidence) traceFailures(services map[string]*service, maySeeCall func(f
 	for _, s := range services {
 		if len(s.victims) > 0 && !s.Condition.IsTrouble() {
 			// It fails few calls of all, but enough of those of one caller.
-			s.Message = joinProblems(describeVictims(s.victims), s.Message)
+			s.Message = joinProblems(describeVictims(slices.Sorted(slices.Values(s.victims))), s.Message)
 		}
 		switch isSuspect := s.Condition.IsTrouble() || len(s.victims) > 0; {
 		case !isSuspect, len(s.CausedBy) > 0:
-		case s.mayBePassingOn(e.ReportInterval):
+		case e.mayBePassingOn(s):
 			mayLearnMore = true
 		default:
 			candidates = append(candidates, s)
@@ -58,15 +60,18 @@ func (e *Evidence) traceFailures(services map[string]*service, maySeeCall func(f
 // urgent first.
 var causesInCalls = []api.Cause{api.CauseCallsFailing, api.CauseVersionFailing, api.CauseInstanceFailing}
 
+// failsInCalls reports whether the instances of a service fail calls, so that it is a suspect.
 func (s *service) failsInCalls() bool {
-	return s.reported != nil && s.Receiving > 0 && slices.Contains(causesInCalls, s.Cause)
+	isSuspect := slices.Contains(causesInCalls, s.Cause) || len(s.victims) > 0
+	return isSuspect && s.reported != nil && s.Receiving > 0
 }
 
-// blame finds the services whose failures explain those of s.
+// blame finds the services whose failures explain those of s, and then does the same for them.
 func (s *service) blame(services map[string]*service, maySeeCall func(from, to string) bool) {
-	if !s.failsInCalls() {
+	if s.isTraced || !s.failsInCalls() {
 		return
 	}
+	s.isTraced = true
 	var failing []string
 	var failed float64
 	for callee, counts := range s.reported.Callees {
@@ -86,18 +91,25 @@ func (s *service) blame(services map[string]*service, maySeeCall func(from, to s
 		if s.reported.Callees[callee].Failed >= minPassedOn*average {
 			s.CausedBy = append(s.CausedBy, callee)
 			services[callee].victims = append(services[callee].victims, s.Service)
+			services[callee].blame(services, maySeeCall)
 		}
 	}
 	s.Message = joinProblems(s.Message, describeCauses(s.CausedBy))
 }
 
-// mayBePassingOn reports whether a service that calls others has begun to fail so recently that its
-// own report of these calls may still be due. The first report of a failure covers one interval.
-func (s *service) mayBePassingOn(reportInterval time.Duration) bool {
+// mayBePassingOn reports whether the failures of a service may have a cause that the reports do not
+// show at the moment. A service and its callers report at different times. So when failures begin,
+// its own report may still be due, and when they have ended, that report may leave the window first.
+func (e *Evidence) mayBePassingOn(s *service) bool {
+	if s.isOnlyCounted && s.Cause == api.CauseCallsFailing {
+		return !e.Reports.HasDropped // Otherwise, no report may ever tell more.
+	}
 	if !s.failsInCalls() || len(s.reported.Callees) == 0 {
 		return false
 	}
-	return s.reported.FailedTries > 0 && s.reported.FailingFor < 2*reportInterval+reportDelay
+	skew := 2*e.ReportInterval + reportDelay // The first report of a failure already covers one interval.
+	isAtAnEdge := s.reported.FirstFailure < skew || s.reported.LastFailure > e.Window-skew
+	return isAtAnEdge && len(s.reported.Tries.Results) > 0 // Without tries, the times are unknown.
 }
 
 // byUrgency uses no failure rates, so that the order does not change with each report.

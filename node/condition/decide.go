@@ -38,6 +38,7 @@ type Evidence struct {
 	// Reports must include the services of [WithoutHeartbeats].
 	Reports        calls.Failures
 	ReportInterval time.Duration
+	Window         time.Duration // that the reports cover
 
 	// Counted has the services whose calls fail according to the counters of the incidents. They
 	// stand in for reports that were dropped, or lost with a node.
@@ -72,9 +73,11 @@ type service struct {
 	reported   *calls.Called       // nil if nothing has failed
 	counts     calls.Counts        // of the reports, or else of the counters
 
+	isOnlyCounted bool // its calls fail according to the counters, but not according to the reports
 	hasFailedOver bool
 
-	victims []string // the services in trouble that blame this one
+	victims  []string // the services that blame this one
+	isTraced bool     // see [service.blame]
 }
 
 // List decides the conditions. The maps in the result are shared, and must not be changed.
@@ -214,10 +217,10 @@ func (s *service) decideWithReceivers() {
 	switch {
 	case s.FailedRatio >= minDownRatio && s.counts.Failed >= minDownFailures:
 		s.set(api.ConditionDown, api.CauseCallsFailing, time.Time{})
-	case s.callsFail():
-		s.set(api.ConditionDegraded, api.CauseCallsFailing, time.Time{})
 	case r.onlyRejected:
 		s.set(api.ConditionDegraded, api.CauseRejectedVersion, time.Time{})
+	case s.callsFail():
+		s.set(api.ConditionDegraded, api.CauseCallsFailing, time.Time{})
 	case s.FailingVersion != "":
 		s.set(api.ConditionDegraded, api.CauseVersionFailing, time.Time{})
 	case slices.ContainsFunc(s.FailedTries, isFailing):
@@ -266,6 +269,7 @@ func (s *service) addCalls(counted calls.Counts) {
 	}
 	if !api.IsFailing(s.counts.FailedRatio()) && counted.Failed > 0 {
 		s.counts = counted
+		s.isOnlyCounted = true
 	}
 	if ratio := s.counts.FailedRatio(); api.IsFailing(ratio) {
 		s.FailedRatio = ratio

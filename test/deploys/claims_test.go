@@ -152,6 +152,7 @@ func (w *world) monitor(ctx context.Context) {
 			w.claim("a canary that fails every call has no cap")
 		}
 		w.checkLeases()
+		w.checkCondition(ctx)
 		for _, s := range w.slotsWithStaleEntries() {
 			w.checkStaleEntry(s)
 		}

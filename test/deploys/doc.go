@@ -18,6 +18,12 @@
 //   - A process that has died keeps its lease for longer than a TTL, beyond the documented delays
 //     for an election, a restore and a crowd.
 //   - A canary that fails every call has no cap, or a start is extended forever.
+//   - A service that has no working process is called working, or one that has died is not called
+//     down or degraded, after the delays of docs/reference/conditions.md.
+//   - A service that works is called down after those delays, or is not called working although
+//     none of its instances is lost.
+//
+// Half of the scenarios end with a disaster that takes the whole service down, and its recovery.
 //
 // Two limits from docs/reference/rollouts.md apply. Reports are never lost for a whole rollout, and
 // a restore finds the live verdicts.

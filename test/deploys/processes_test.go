@@ -32,13 +32,16 @@ func (s *slot) unlock() { <-s.action }
 
 type process struct {
 	isNew        bool
-	id           string
+	id, address  string
 	client       *client.Client       // nil if the process is registered without a lease
 	registration *client.Registration // likewise
 	lease        *lease               // likewise
 }
 
-func (w *world) isBroken(p *process) bool { return p.isNew && w.build != good }
+func (w *world) isBroken(p *process) (is bool) {
+	w.locked(func() { is = w.isBlighted || (p.isNew && w.build != good) })
+	return is
+}
 
 func (w *world) newSlot() *slot {
 	listener := w.network.Listen()
@@ -86,14 +89,14 @@ func (w *world) startFleet() {
 		}
 		i := w.instanceAt(s, false)
 		w.write(operation.Register{Instance: i})
-		w.locked(func() { s.process, s.staleID = &process{id: i.ID}, i.ID })
+		w.locked(func() { s.process, s.staleID = &process{id: i.ID, address: i.Address}, i.ID })
 	}
 	time.Sleep(time.Second)
 }
 
 // register starts a process that keeps an instance registered.
 func (w *world) register(i registry.Instance) *process {
-	p := &process{id: i.ID, client: w.newClient(i.Address)}
+	p := &process{id: i.ID, address: i.Address, client: w.newClient(i.Address)}
 	var err error
 	p.registration, err = p.client.Register(w.Context(), i, client.InBackground())
 	w.must(err)

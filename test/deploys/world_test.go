@@ -50,6 +50,7 @@ type world struct {
 	leases map[instanceKey]*lease // of the newest process with each ID
 	disturbance
 	truth
+	health
 }
 
 func newWorld(t *testing.T, s scenario, random *rand.Rand) *world {
@@ -196,6 +197,9 @@ func (w *world) run() outcome {
 
 	if r := w.state().Policy(service).RolloutRecords().Find(newVersion); r != nil && r.Reason.Code != "" {
 		o.verdict = fmt.Sprintf("%s (%s)", r.State, r.Reason.Code)
+	}
+	if w.happens(0.5) {
+		w.strike(ctx)
 	}
 	cancel()
 	for _, s := range w.slots {

@@ -159,8 +159,8 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 		want := []string{
 			"MusterRolloutFailed payments",
 			"MusterServiceDown expired",
-			"MusterServiceDown removed",
 			"MusterServiceFailedOver web",
+			"MusterServiceGone removed",
 			"MusterServiceHighErrorRate broken",
 			"MusterSyncSourceFailing ", // from Kubernetes
 			"MusterSyncSourceFailing ", // from west
