@@ -78,7 +78,8 @@ func (c *Client) reportCalls(ctx context.Context) {
 		case <-due:
 			listeners, calls := c.registrations.listenerReports(), c.counter.TakeReports(c.caller())
 			if len(listeners)+len(calls) > 0 {
-				maxInterval = c.sendReports(ctx, listeners, calls)
+				// A lost report does not prolong the interval, or the nodes would learn late of an outage.
+				maxInterval = cmp.Or(c.sendReports(ctx, listeners, calls), maxInterval)
 			}
 			interval = min(2*interval, maxInterval)
 			due = time.After(interval)
@@ -97,7 +98,8 @@ func (c *Client) reportRollouts(ctx context.Context) {
 }
 
 // sendReports sends the reports in order, and drops the rest after a failure. It returns the
-// report interval that the last response asks for, or else [callreport.ReportInterval].
+// report interval that the last response asks for, or else [callreport.ReportInterval], or 0 after a
+// failure.
 func (c *Client) sendReports(
 	ctx context.Context, listeners []apiclient.Call[api.HeartbeatResponse], calls []api.CallReport,
 ) time.Duration {
@@ -115,6 +117,7 @@ func (c *Client) sendReports(
 	}
 	if err != nil {
 		c.config.Logger.Debug("failed to send call report", "error", err)
+		return 0
 	}
 	requested := time.Duration(response.Body.NextReport)
 	if requested < callreport.MinReportInterval {

@@ -57,6 +57,27 @@ func TestCallsAreReportedSoonAndThenAsTheNodeAsks(t *testing.T) {
 	})
 }
 
+func TestLostReportsDoNotDelayTheNextOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := startNode(t, newCluster(t, "c1"))
+		var reports atomic.Int64
+		n.intercept(func(_ http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path == api.PathHeartbeats && reports.Add(1) > 1 {
+				panic(http.ErrAbortHandler)
+			}
+			return false
+		})
+		c := newClient(t, nil, n)
+		for range 60 {
+			c.RecordCall("payments", time.Millisecond, true)
+			time.Sleep(time.Second)
+		}
+		if got := reports.Load(); got != 12 {
+			t.Errorf("got %d reports in a minute, want one every 5 s", got)
+		}
+	})
+}
+
 func TestRolloutIsReportedEveryFiveSecondsInALargeRegistry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := startNode(t, newCluster(t, "c1"))
