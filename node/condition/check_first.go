@@ -2,7 +2,6 @@ package condition
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -23,8 +22,8 @@ const (
 // to check first, or "".
 func (e *Evidence) traceFailures(services map[string]*service, maySeeCall func(from, to string) bool) string {
 	var troubled []*service
-	for _, name := range slices.Sorted(maps.Keys(services)) {
-		if s := services[name]; s.Condition.IsTrouble() {
+	for _, s := range services {
+		if s.Condition.IsTrouble() {
 			troubled = append(troubled, s)
 		}
 	}
@@ -112,8 +111,15 @@ func (e *Evidence) mayBePassingOn(s *service) bool {
 	return isAtAnEdge && len(s.reported.Tries.Results) > 0 // Without tries, the times are unknown.
 }
 
-// byUrgency uses no failure rates, so that the order does not change with each report.
+// byUrgency puts first a service that is down although it is needed, and then one whose failures
+// spread. It uses no failure rates, so that the order does not change with each report.
 func byUrgency(a, b *service) int {
+	harm := func(s *service) int {
+		if s.Condition == api.ConditionDown && s.callsFail() {
+			return 1
+		}
+		return 0
+	}
 	rank := func(s *service) int {
 		if n := slices.Index(causesInCalls, s.Cause); n >= 0 {
 			return n
@@ -121,6 +127,7 @@ func byUrgency(a, b *service) int {
 		return len(causesInCalls)
 	}
 	return cmp.Or(
+		cmp.Compare(harm(b), harm(a)),
 		cmp.Compare(len(b.victims), len(a.victims)),
 		cmp.Compare(slices.Index(api.Conditions, a.Condition), slices.Index(api.Conditions, b.Condition)),
 		cmp.Compare(rank(a), rank(b)),

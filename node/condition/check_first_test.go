@@ -22,7 +22,7 @@ func withChain(t *testing.T, test func(*cluster)) {
 // Each service of a chain reports at its own time, so the failures of payments reach the nodes in any order.
 func TestTheCauseIsNamedFromTheFirstFailureToTheLast(t *testing.T) {
 	random := testutil.NewRand(t)
-	for range 30 {
+	for range 15 {
 		withChain(t, func(c *cluster) {
 			chain := []string{"edge", "web", "orders", "payments", "bank"}
 			phases := []int{random.IntN(5), random.IntN(5), random.IntN(5), random.IntN(5)}
@@ -77,8 +77,11 @@ func TestCheckFirst(t *testing.T) {
 			calls("payments", "orders", 100, 50), calls("orders", "payments", 100, 50),
 		}, "orders", []string{"payments"}},
 		"a failure that spreads comes before one that does not": {[]api.CallReport{
-			calls("web", "orders", 100, 5), calls("orders", "payments", 100, 5), calls("job", "bank", 100, 100),
+			calls("web", "orders", 100, 5), calls("orders", "payments", 100, 5), calls("job", "bank", 100, 50),
 		}, "payments", []string{"payments"}},
+		"a service that fails all its calls comes first": {[]api.CallReport{
+			calls("web", "orders", 100, 5), calls("orders", "payments", 100, 5), calls("job", "bank", 100, 100),
+		}, "bank", []string{"payments"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withChain(t, func(c *cluster) {

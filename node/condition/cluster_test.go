@@ -1,6 +1,8 @@
 package condition_test
 
 import (
+	"reflect"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,7 +21,7 @@ const interval = 5 * time.Second // of the reports
 
 // cluster has real nodes in virtual time. Reports go to the leader, and reads to the follower.
 type cluster struct {
-	*testing.T
+	testing.TB
 	log              *memlog.Log
 	leader, follower *memlog.Member
 	port             int
@@ -27,7 +29,7 @@ type cluster struct {
 
 func withCluster(t *testing.T, test func(*cluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		c := &cluster{T: t, log: memlog.New("C1")}
+		c := &cluster{TB: t, log: memlog.New("C1")}
 		t.Cleanup(c.log.Close)
 		c.leader, c.follower = c.log.Join("n1", ""), c.log.Join("n2", "")
 		time.Sleep(time.Second)
@@ -118,10 +120,23 @@ func (c *cluster) report(reports ...api.CallReport) {
 
 func (c *cluster) list(q condition.Query) api.ConditionList {
 	c.Helper()
+	synctest.Wait() // A node may be reading its counters at this moment.
 	view, err := c.follower.Node.Read(c.Context(), node.Caller{}, node.Consistency{})
 	c.must(nil, err)
 	list, err := view.Conditions(c.Context(), q)
 	c.must(nil, err)
+
+	// A brief list takes a shortcut, which must not change the result.
+	q.OmitPlain = true
+	brief, err := view.Conditions(c.Context(), q)
+	c.must(nil, err)
+	want := list
+	want.Services = slices.DeleteFunc(slices.Clone(list.Services), func(s api.ServiceCondition) bool {
+		return s.IsPlain()
+	})
+	if !reflect.DeepEqual(brief, want) {
+		c.Errorf("the brief list is %+v, want %+v", brief, want)
+	}
 	return list
 }
 

@@ -1,8 +1,6 @@
 package condition
 
 import (
-	"cmp"
-	"maps"
 	"slices"
 	"time"
 
@@ -46,24 +44,6 @@ type Evidence struct {
 	IsCountedComplete bool
 }
 
-// Query selects the content of a list.
-type Query struct {
-	Service       string // empty for all
-	OmitPlain     bool   // see [api.ServiceCondition.IsPlain]
-	OmitReceivers bool
-}
-
-// Reader says what the reader of a list may know.
-type Reader struct {
-	MayList func(service string) bool
-
-	// MaySeeActivity reports whether the reader may know the history of a service and the calls to it.
-	// Otherwise the condition follows from the instances alone.
-	MaySeeActivity func(service string) bool
-
-	MaySeeCall func(from, to string) bool
-}
-
 // service is the evidence about one service, and the decision.
 type service struct {
 	api.ServiceCondition
@@ -80,72 +60,9 @@ type service struct {
 	isTraced bool     // see [service.blame]
 }
 
-// List decides the conditions. The maps in the result are shared, and must not be changed.
-func (e *Evidence) List(q Query, reader Reader) api.ConditionList {
-	list := api.ConditionList{
-		Index:    e.State.Index(),
-		Counts:   map[api.Condition]int{},
-		Services: []api.ServiceCondition{},
-	}
-	for _, c := range api.Conditions {
-		list.Counts[c] = 0
-	}
-
-	// Most services are plain. Only the others take part in the search for a cause.
-	notable := map[string]*service{}
-	add := func(s *service) {
-		if q.Service != "" && q.Service != s.Service {
-			return
-		}
-		list.Counts[s.Condition]++
-		if !q.OmitReceivers {
-			s.Receivers = s.receivers()
-		}
-		if !q.OmitPlain || !s.IsPlain() {
-			list.Services = append(list.Services, s.ServiceCondition)
-		}
-	}
-	consider := func(name string, registered *catalog.Service) {
-		if !reader.MayList(name) {
-			return
-		}
-		switch s := e.decide(name, registered, reader.MaySeeActivity(name)); {
-		case s.Condition == "":
-		case s.IsPlain() && s.reported == nil:
-			add(&s)
-		default:
-			notable[name] = new(s)
-		}
-	}
-	for registered := range e.State.Services() {
-		consider(registered.Name(), registered)
-	}
-	for _, name := range e.unregistered() {
-		consider(name, nil)
-	}
-
-	if first := e.traceFailures(notable, reader.MaySeeCall); q.Service == "" || q.Service == first {
-		list.CheckFirst = first
-	}
-	for _, s := range notable {
-		add(s)
-	}
-	slices.SortFunc(list.Services, func(a, b api.ServiceCondition) int { return cmp.Compare(a.Service, b.Service) })
-	return list
-}
-
-// unregistered returns the services without instances that may be down.
-func (e *Evidence) unregistered() []string {
-	names := slices.Collect(maps.Keys(e.Losses))
-	names = slices.AppendSeq(names, maps.Keys(e.Reports.Services))
-	names = slices.AppendSeq(names, maps.Keys(e.Counted))
-	slices.Sort(names)
-	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return e.State.Service(name) != nil })
-}
-
 // decide leaves the condition empty for a service that has gone on purpose, or has never existed.
-func (e *Evidence) decide(name string, registered *catalog.Service, seesActivity bool) service {
-	s := service{registered: registered, roster: rosterOf(registered)}
+func (e *Evidence) decide(name string, registered *catalog.Service, seesActivity bool) *service {
+	s := &service{registered: registered, roster: rosterOf(registered)}
 	s.Service = name
 	s.Instances = s.roster.instances
 	s.Receiving = s.roster.receiving
@@ -165,7 +82,7 @@ func (e *Evidence) decide(name string, registered *catalog.Service, seesActivity
 	}
 	if s.Condition != "" {
 		s.Message = s.describe()
-		e.doubt(&s, seesActivity)
+		e.doubt(s, seesActivity)
 	}
 	return s
 }
@@ -243,23 +160,39 @@ func isFailover(latest *history.Failover) bool { return latest == nil || !latest
 // doubt withdraws a decision whose evidence is incomplete. Missing reports can't undo a failure that
 // is known, whereas an old state can be wrong in both directions.
 func (e *Evidence) doubt(s *service, seesActivity bool) {
-	lacksReports := func(why string) {
-		s.Message = joinProblems("call reports are missing, because "+why, s.Message)
-		s.set(api.ConditionUnknown, api.CauseMissingReports, time.Time{})
-	}
-	switch {
+	switch why := e.whyReportsAreMissing(seesActivity); {
 	case e.Age > MaxStateAge:
 		s.Message = "this node has lost contact with the leader; last known condition: " +
 			string(s.Condition) + inParentheses(s.Message)
 		s.set(api.ConditionUnknown, api.CauseStaleState, time.Time{})
-	case s.Condition != api.ConditionWorking:
-	case !seesActivity:
-		lacksReports("the token has no read permission for this service")
-	case len(e.Reports.SilentNodes) > 0:
-		lacksReports(wordList(e.Reports.SilentNodes) + " did not respond")
-	case e.Reports.HasDropped && !e.IsCountedComplete:
-		lacksReports("a node had no room for them")
+	case s.Condition == api.ConditionWorking && why != "":
+		s.Message = joinProblems("call reports are missing, because "+why, s.Message)
+		s.set(api.ConditionUnknown, api.CauseMissingReports, time.Time{})
 	}
+}
+
+// whyReportsAreMissing returns "" if all failures would be known.
+func (e *Evidence) whyReportsAreMissing(seesActivity bool) string {
+	switch {
+	case !seesActivity:
+		return "the token has no read permission for this service"
+	case len(e.Reports.SilentNodes) > 0:
+		return wordList(e.Reports.SilentNodes) + " did not respond"
+	case e.Reports.HasDropped && !e.IsCountedComplete:
+		return "a node had no room for them"
+	default:
+		return ""
+	}
+}
+
+// isPlain reports whether [Evidence.decide] would find a service working, with nothing to add. It is
+// much faster.
+func (e *Evidence) isPlain(s *catalog.Service, seesActivity bool) bool {
+	r := rosterOf(s)
+	isSound := r.receiving == r.instances && len(r.problems)+len(r.split) == 0
+	hasFailures := e.Reports.Services[s.Name()] != nil || e.Counted[s.Name()].Failed > 0
+	isCertain := e.Age <= MaxStateAge && e.whyReportsAreMissing(seesActivity) == ""
+	return isSound && !hasFailures && isCertain
 }
 
 // addCalls sets the fields that describe failed calls and tries.

@@ -9,6 +9,7 @@
 //
 //   - roster.go sorts the instances of a service, and finds those that receive traffic.
 //   - decide.go gives each service its condition and its cause.
+//   - list.go does so for the services that a reader asks for.
 //   - check_first.go follows failures to the service from which they spread.
 //   - messages.go says what is wrong in words.
 //
