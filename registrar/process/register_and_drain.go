@@ -73,7 +73,15 @@ const quitGrace = time.Second
 // the application still serves. An open port is none: PHP-FPM keeps it until its last request ends.
 func (k *keeper) resume(ctx context.Context) {
 	for concurrent.Sleep(ctx, quitGrace) {
-		if !k.WatchPort || k.probeAccept(ctx) == nil {
+		var err error
+		if k.WatchPort {
+			err = k.probeAccept(ctx)
+		}
+		if errors.Is(err, errHiddenQueue) {
+			k.OnError(fmt.Errorf("the instance stays deregistered after SIGQUIT: %w", err))
+			<-ctx.Done()
+		}
+		if err == nil {
 			k.isStopping = false
 			k.Readiness.reportRunning()
 			k.leave(ctx)

@@ -8,6 +8,7 @@ import (
 	"net"
 	"strconv"
 	"syscall"
+	"runtime"
 	"time"
 
 	"github.com/musterhq/muster/client"
@@ -45,8 +46,12 @@ func (k *keeper) awaitPort(ctx context.Context) bool {
 // acceptInterval is how often [keeper.probeAccept] looks at the queue of a port.
 const acceptInterval = 20 * time.Millisecond
 
+var errHiddenQueue = errors.New("cannot see whether the application accepts connections")
+
+var unaccepted = sockets.Unaccepted // Tests replace it.
+
 // probeAccept is like [probePort], but also waits until the application has accepted the connection.
-// Where the queues of sockets are not visible, an open port is enough.
+// On other systems than Linux, which do not show the queues of sockets, an open port is enough.
 func (k *keeper) probeAccept(ctx context.Context) error {
 	target := registry.Instance{Address: cmp.Or(k.Instance.Address, "localhost"), Port: k.Instance.Port}
 	if k.Application.IsValid() {
@@ -58,7 +63,11 @@ func (k *keeper) probeAccept(ctx context.Context) error {
 	waiting, cancel := context.WithTimeout(ctx, portInterval)
 	defer cancel()
 	for concurrent.Sleep(waiting, acceptInterval) {
-		if connections, _ := sockets.Unaccepted(target.Port); connections == 0 {
+		connections, err := unaccepted(target.Port)
+		if err != nil && runtime.GOOS == "linux" {
+			return fmt.Errorf("%w: %w; allow AF_NETLINK in a unit with ProcSubset=pid", errHiddenQueue, err)
+		}
+		if connections == 0 {
 			// The queue also vanishes when the application closes the port.
 			return probePort(ctx, &target)
 		}

@@ -1,12 +1,15 @@
 package process
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/internal/client/sockets"
 )
 
 // Slow: it waits for something that must not happen.
@@ -37,5 +40,19 @@ func TestInheritedSocketCountsOnlyWhenTheApplicationAccepts(t *testing.T) {
 	must(t, <-result)
 	if inherited.Close() == nil {
 		t.Error("Run has kept its copy of the socket")
+	}
+}
+
+func TestOpenPortIsNotEnoughIfItsQueueIsHidden(t *testing.T) {
+	listener, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	must(t, err)
+	defer listener.Close()
+	unaccepted = func(int) (int, error) { return 0, os.ErrNotExist }
+	defer func() { unaccepted = sockets.Unaccepted }()
+
+	var k keeper
+	k.Instance.Address, k.Instance.Port = "127.0.0.1", listener.Addr().(*net.TCPAddr).Port
+	if err := k.probeAccept(t.Context()); !errors.Is(err, errHiddenQueue) {
+		t.Errorf("got %v, want %v", err, errHiddenQueue)
 	}
 }
