@@ -3,6 +3,7 @@ package strictjson
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 
 	"go.yaml.in/yaml/v4"
@@ -59,9 +60,8 @@ func (c *sizeChecker) measure(n *yaml.Node) (int, error) {
 			n.Line, maxKeys)
 	}
 
-	// The parser takes an indentation with no-break spaces for the beginning of an unquoted key.
-	if isPlain := n.Style == 0 && n.Column > 0; isPlain && strings.HasPrefix(n.Value, "\u00a0") {
-		return 0, fmt.Errorf("line %d: %s", n.Line, noBreakSpace)
+	if err := checkIndentation(n); err != nil {
+		return 0, err
 	}
 
 	size := nodeSize + len(n.Value)
@@ -76,4 +76,19 @@ func (c *sizeChecker) measure(n *yaml.Node) (int, error) {
 		c.anchored[n] = size
 	}
 	return size, nil
+}
+
+// checkIndentation refuses the keys of a map that are indented with no-break spaces. The parser takes
+// those for the beginning of an unquoted key.
+func checkIndentation(n *yaml.Node) error {
+	if n.Kind != yaml.MappingNode {
+		return nil
+	}
+	for pair := range slices.Chunk(n.Content, 2) {
+		key := pair[0]
+		if isPlain := key.Style == 0 && key.Column > 0; isPlain && strings.HasPrefix(key.Value, "\u00a0") {
+			return fmt.Errorf("line %d: %s", key.Line, noBreakSpace)
+		}
+	}
+	return nil
 }

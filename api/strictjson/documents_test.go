@@ -99,3 +99,14 @@ func TestErrorsNameTheCauseAndTheLine(t *testing.T) {
 		}
 	}
 }
+
+func TestValueMayBeginWithANoBreakSpace(t *testing.T) {
+	root, err := Document([]byte("a: \u00a0x"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got map[string]string
+	if err := root.Decode(&got); err != nil || got["a"] != "\u00a0x" {
+		t.Errorf("got %q, %v, want the value as it is", got, err)
+	}
+}
