@@ -44,6 +44,7 @@ const (
 	CauseRejectedVersion Cause = "rejected_version" // degraded: only rejected versions are left to take the calls
 	CauseVersionFailing  Cause = "version_failing"  // degraded: the tries at one version fail, and retries hide it
 	CauseInstanceFailing Cause = "instance_failing" // degraded: the tries at an instance fail, and retries hide it
+	CauseCrashLoop       Cause = "crash_loop"       // degraded: a process keeps crashing
 	CauseNoHeartbeats    Cause = "no_heartbeats"    // degraded: all leases have expired, but calls still succeed
 	CauseFailover        Cause = "failover"         // degraded: it has failed over to another site
 

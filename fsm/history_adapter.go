@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"time"
-
 	"github.com/musterhq/muster/store"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
@@ -56,9 +54,9 @@ func (m *Machine) LatestIncidents() map[string]*history.Incident {
 	return m.history.LatestIncidents(m.current.Load().History())
 }
 
-// Losses returns the services that have lost an instance after a time; see [history.Index.Losses].
-func (m *Machine) Losses(after time.Time) map[string]*history.Transition {
-	return m.history.Losses(after)
+// Losses returns the latest lost instance of services; see [history.Index.Losses].
+func (m *Machine) Losses(selects func(history.Loss) bool) map[string]history.Loss {
+	return m.history.Losses(selects)
 }
 
 // LatestFailover returns the latest record of a service's failovers, or nil.

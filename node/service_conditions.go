@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
@@ -27,7 +26,7 @@ func (v View) Conditions(ctx context.Context, q condition.Query) (list api.Condi
 	evidence := condition.Evidence{
 		State:             v.state,
 		Age:               v.Age,
-		Losses:            n.machine.Losses(time.Now().Add(-condition.LossPeriod)),
+		Losses:            n.machine.Losses(condition.Matters),
 		LatestFailover:    n.machine.LatestFailover,
 		Reports:           n.callMonitor.Failures(ctx, window, condition.WithoutHeartbeats(v.state), receives),
 		ReportInterval:    n.callMonitor.NextReport(instances),

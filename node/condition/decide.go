@@ -16,6 +16,11 @@ const (
 	// LossPeriod is how long a service stays down after it has lost its last instance.
 	LossPeriod = 24 * time.Hour
 
+	// A process that has crashed minLoopCrashes times in a row degrades its service for loopPeriod
+	// after each crash. The service would otherwise be called working whenever the process is up.
+	minLoopCrashes = 3
+	loopPeriod     = time.Minute
+
 	// MaxStateAge is how old the state may be. An older one could hide an outage.
 	MaxStateAge = 5 * time.Second
 
@@ -30,7 +35,7 @@ type Evidence struct {
 	State *catalog.State
 	Age   time.Duration // of the state
 
-	Losses         map[string]*history.Transition // within the [LossPeriod]; see [history.Index.Losses]
+	Losses         map[string]history.Loss // for which [Matters] is true
 	LatestFailover func(service string) *history.Failover
 
 	// Reports must include the services of [WithoutHeartbeats].
@@ -44,14 +49,27 @@ type Evidence struct {
 	IsCountedComplete bool
 }
 
+// Matters reports whether a loss can affect the condition of its service.
+func Matters(l history.Loss) bool { return isOpen(l) || isCrashLoop(l) }
+
+func isOpen(l history.Loss) bool { return !l.IsSettled && isWithin(l, LossPeriod) }
+
+func isCrashLoop(l history.Loss) bool {
+	return isWithin(l, loopPeriod) && l.Cause.Exit != nil && l.Cause.Exit.Count >= minLoopCrashes
+}
+
+func isWithin(l history.Loss, period time.Duration) bool {
+	return l.Transition != nil && time.Since(time.Unix(0, l.Time)) < period
+}
+
 // service is the evidence about one service, and the decision.
 type service struct {
 	api.ServiceCondition
 	registered *catalog.Service // nil without instances
 	roster     *roster
-	loss       *history.Transition // can be nil
-	reported   *calls.Called       // nil if nothing has failed
-	counts     calls.Counts        // of the reports, or else of the counters
+	loss       history.Loss  // zero if there is none
+	reported   *calls.Called // nil if nothing has failed
+	counts     calls.Counts  // of the reports, or else of the counters
 
 	isOnlyCounted bool // its calls fail according to the counters, but not according to the reports
 	hasFailedOver bool
@@ -107,7 +125,7 @@ func (s *service) decideWithoutReceivers() {
 		s.set(api.ConditionDegraded, api.CauseNoHeartbeats, r.lost.last)
 	case r.lost.count > 0:
 		s.set(api.ConditionDown, api.CauseUnhealthy, r.lost.last)
-	case s.loss != nil: // A process in a crash loop may be starting again.
+	case isOpen(s.loss): // A process in a crash loop may be starting again.
 		s.set(api.ConditionDown, causeOfLoss(s.loss), time.Unix(0, s.loss.Began()))
 	case s.callsFail() && r.instances == 0:
 		s.set(api.ConditionDown, api.CauseNotRegistered, time.Time{})
@@ -118,8 +136,8 @@ func (s *service) decideWithoutReceivers() {
 	}
 }
 
-func causeOfLoss(t *history.Transition) api.Cause {
-	switch t.Cause.Code {
+func causeOfLoss(l history.Loss) api.Cause {
+	switch l.Cause.Code {
 	case history.CauseExited:
 		return api.CauseCrashed
 	case history.CauseStartFailed:
@@ -142,6 +160,8 @@ func (s *service) decideWithReceivers() {
 		s.set(api.ConditionDegraded, api.CauseVersionFailing, time.Time{})
 	case slices.ContainsFunc(s.FailedTries, isFailing):
 		s.set(api.ConditionDegraded, api.CauseInstanceFailing, time.Time{})
+	case isCrashLoop(s.loss):
+		s.set(api.ConditionDegraded, api.CauseCrashLoop, time.Unix(0, s.loss.Began()))
 	case s.hasFailedOver:
 		s.set(api.ConditionDegraded, api.CauseFailover, r.copiedSince)
 	case r.lost.count > 0:
@@ -192,7 +212,7 @@ func (e *Evidence) isPlain(s *catalog.Service, seesActivity bool) bool {
 	isSound := r.receiving == r.instances && len(r.problems)+len(r.split) == 0
 	hasFailures := e.Reports.Services[s.Name()] != nil || e.Counted[s.Name()].Failed > 0
 	isCertain := e.Age <= MaxStateAge && e.whyReportsAreMissing(seesActivity) == ""
-	return isSound && !hasFailures && isCertain
+	return isSound && isCertain && !hasFailures && !isCrashLoop(e.Losses[s.Name()])
 }
 
 // addCalls sets the fields that describe failed calls and tries.

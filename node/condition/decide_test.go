@@ -81,6 +81,28 @@ func TestLastInstance(t *testing.T) {
 	}
 }
 
+func TestCrashLoopDegradesAServiceWhileItsProcessIsUp(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		for range 3 {
+			c.register("shop", "a")
+			c.want("shop", "working")
+			c.end("shop", "a", killed)
+		}
+		c.register("shop", "a")
+		time.Sleep(59 * time.Second)
+		c.want("shop", "degraded crash_loop: a crashed with SIGKILL, 3 times in a row")
+		time.Sleep(time.Second)
+		c.want("shop", "working")
+
+		for range 3 {
+			c.failToStart("shop", "b")
+		}
+		c.want("shop", "degraded crash_loop: b crashed at startup with status 2, 3 times in a row")
+		c.end("shop", "a", nil)
+		c.want("shop", "")
+	})
+}
+
 func TestCrashIsForgottenAfterADay(t *testing.T) {
 	withCluster(t, func(c *cluster) {
 		c.failToStart("shop", "a")

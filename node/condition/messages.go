@@ -163,8 +163,8 @@ func (s *service) describe() string {
 		problems = append(problems, text)
 	}
 	switch s.Cause {
-	case api.CauseCrashed, api.CauseStartFailed, api.CauseRemoved:
-		problems = append(problems, describeLoss(s.loss))
+	case api.CauseCrashed, api.CauseStartFailed, api.CauseRemoved, api.CauseCrashLoop:
+		problems = append(problems, describeLoss(s.loss.Transition, s.Receiving == 0))
 	case api.CauseNotRegistered:
 		problems = append(problems, "no instances registered")
 	case api.CauseNoHeartbeats:
@@ -224,15 +224,19 @@ func inParentheses(text string) string {
 	return " (" + text + ")"
 }
 
-func describeLoss(t *history.Transition) string {
+func describeLoss(t *history.Transition, wasLast bool) string {
+	subject := t.ID
+	if wasLast {
+		subject = "its last instance, " + t.ID + ","
+	}
 	exit := t.Cause.Exit
 	switch {
 	case exit == nil && t.Cause.Check != "":
-		return "its last instance, " + t.ID + ", was removed because a health check had been failing for too long"
+		return subject + " was removed because a health check had been failing for too long"
 	case exit == nil:
-		return "its last instance, " + t.ID + ", was removed because it stopped sending heartbeats"
+		return subject + " was removed because it stopped sending heartbeats"
 	}
-	text := "its last instance, " + t.ID + ", crashed"
+	text := subject + " crashed"
 	if t.Cause.Code == history.CauseStartFailed {
 		text = t.ID + " crashed at startup"
 	}

@@ -1,13 +1,19 @@
 package history
 
-import (
-	"time"
+import "github.com/musterhq/muster/internal/registry/sitecopy"
 
-	"github.com/musterhq/muster/internal/registry/sitecopy"
-)
+// Loss is the latest crash, failed start or removal of a dead instance in a service. Copies from
+// other sites take no part.
+type Loss struct {
+	*Transition // Do not change it.
 
-// losses has, by service, the latest transition in which an instance was lost; see [Index.Losses].
-type losses map[string]*Transition
+	// IsSettled means that an instance of the service has since become healthy or left on purpose. So
+	// for a service without instances, it tells a shutdown from a failure.
+	IsSettled bool
+}
+
+// losses has the loss of each service that has one in the history.
+type losses map[string]Loss
 
 func (l losses) add(r Record) {
 	t, ok := r.(*Transition)
@@ -15,16 +21,16 @@ func (l losses) add(r Record) {
 		return
 	}
 	hasLeftOrRecovered := t.From != t.To && (t.To == ConditionAbsent || t.To == ConditionHealthy)
-	switch {
+	switch latest, hasLoss := l[t.Service]; {
 	case t.isLoss():
-		l[t.Service] = t
-	case hasLeftOrRecovered:
-		delete(l, t.Service)
+		l[t.Service] = Loss{Transition: t}
+	case hasLoss && hasLeftOrRecovered:
+		l[latest.Service] = Loss{Transition: latest.Transition, IsSettled: true}
 	}
 }
 
 func (l losses) remove(r Record) {
-	if t, ok := r.(*Transition); ok && l[t.Service] == t {
+	if t, ok := r.(*Transition); ok && l[t.Service].Transition == t {
 		delete(l, t.Service)
 	}
 }
@@ -36,18 +42,16 @@ func (t *Transition) isLoss() bool {
 	return t.To == ConditionAbsent && (hasCrashed || t.Cause.Code == CauseLeaseReaped)
 }
 
-// Losses returns, by service, the latest crash, failed start or removal of a dead instance after a
-// time. It omits a service in which an instance has since become healthy or left on purpose. So for
-// a service without instances, it tells a failure from a shutdown. Copies from other sites take no
-// part. Do not change the transitions.
-func (x *Index) Losses(after time.Time) map[string]*Transition {
+// Losses returns the losses that a function selects, by service. They can be newer than the history
+// of a reader.
+func (x *Index) Losses(selects func(Loss) bool) map[string]Loss {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	recent := map[string]*Transition{}
-	for service, t := range x.losses {
-		if t.Time > after.UnixNano() {
-			recent[service] = t
+	selected := map[string]Loss{}
+	for service, loss := range x.losses {
+		if selects(loss) {
+			selected[service] = loss
 		}
 	}
-	return recent
+	return selected
 }
