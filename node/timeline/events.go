@@ -90,7 +90,7 @@ func Events(records []history.Record, period Period, limit int) api.HistoryEvent
 
 // eventsOf returns the events that overlap a period, in no particular order.
 func eventsOf(records []history.Record, period Period) (events []event) {
-	instances := newGrouper()
+	instances := newGrouper(records)
 	var incidents []*history.IncidentChange
 	var failovers []*history.Failover
 	for _, r := range records {

@@ -480,9 +480,13 @@ func TestGroupsHaveEachTransitionOnceAndInOrder(t *testing.T) {
 			}
 		}
 
-		all := newGrouper()
-		want, got := map[string][]uint64{}, map[string][]uint64{}
+		var records []history.Record
 		for _, r := range s.history.Since(0) {
+			records = append(records, r)
+		}
+		all := newGrouper(records)
+		want, got := map[string][]uint64{}, map[string][]uint64{}
+		for _, r := range records {
 			transition := r.(*history.Transition)
 			all.add(transition)
 			want[transition.ID] = append(want[transition.ID], transition.Index)

@@ -20,9 +20,12 @@ type group struct {
 	groupKey
 	position int // among all groups
 
-	main       []*history.Transition // those with the action of the group
-	all        []*history.Transition // the main ones and their follow-ups, oldest first
-	recoveries int                   // how often an instance was healthy again within maxGap
+	main []*history.Transition // those with the action of the group
+	all  []*history.Transition // the main ones and their follow-ups, oldest first
+
+	// recovered has the time at which each instance was healthy again, if that was within maxGap of
+	// its last loss in the group. The transition that says so may belong to another group.
+	recovered map[string]time.Time
 }
 
 // groupKey is what the main transitions of a group have in common, besides their changed fields.
@@ -30,6 +33,7 @@ type groupKey struct {
 	service, version string
 	action           action
 	client           string // its name in a secure cluster
+	isRestart        bool   // the instance has stopped, and its next transition is a start
 
 	cause             history.CauseCode
 	check, text, host string
@@ -83,6 +87,8 @@ type grouper struct {
 	latest    map[groupKey]*group
 	instances map[api.InstanceName]instanceState
 	firstOpen map[string]int // by service, the position of the first group that may still grow
+	restarts  map[*history.Transition]bool
+	losses    map[api.InstanceName][]instanceState // since each instance was last healthy
 }
 
 // instanceState is the latest transition of an instance, and its group.
@@ -91,12 +97,37 @@ type instanceState struct {
 	group      *group
 }
 
-func newGrouper() *grouper {
+// newGrouper returns a grouper for some of these records, which are sorted oldest first.
+func newGrouper(records []history.Record) *grouper {
 	return &grouper{
 		latest:    map[groupKey]*group{},
 		instances: map[api.InstanceName]instanceState{},
 		firstOpen: map[string]int{},
+		restarts:  findRestarts(records),
+		losses:    map[api.InstanceName][]instanceState{},
 	}
+}
+
+// findRestarts returns the stops after which the same version has started again within maxGap. They
+// are grouped apart from final stops, so that a restart and the release after it are two events.
+func findRestarts(records []history.Record) map[*history.Transition]bool {
+	restarts := map[*history.Transition]bool{}
+	stops := map[api.InstanceName]*history.Transition{}
+	for _, r := range records {
+		t, isTransition := r.(*history.Transition)
+		if !isTransition {
+			continue
+		}
+		name := api.InstanceName{Service: t.Service, ID: t.ID}
+		if stop := (instanceState{transition: stops[name]}); stop.hasFollowUp(t) {
+			restarts[stop.transition] = true
+		}
+		delete(stops, name)
+		if actionOf(t) == stopped {
+			stops[name] = t
+		}
+	}
+	return restarts
 }
 
 // closeGroups keeps later transitions of a service out of its present groups. Nothing is grouped
@@ -107,11 +138,8 @@ func (gr *grouper) add(t *history.Transition) {
 	name := api.InstanceName{Service: t.Service, ID: t.ID}
 	previous := gr.instances[name]
 	g := previous.group
-	if previous.hasFollowUp(t) {
-		if t.To == history.ConditionHealthy {
-			g.recoveries++
-		}
-	} else {
+	isMain := !previous.hasFollowUp(t)
+	if isMain {
 		g = gr.groupFor(t, previous)
 		g.main = append(g.main, t)
 	}
@@ -122,7 +150,28 @@ func (gr *grouper) add(t *history.Transition) {
 	isOtherProcess := t.Cause.Code == history.CauseStartFailed && t.To != history.ConditionAbsent
 	if !isOtherProcess {
 		gr.instances[name] = instanceState{transition: t, group: g}
+		gr.trackRecovery(name)
 	}
+}
+
+// trackRecovery credits the return of an instance to the group of its loss. Other events can lie
+// between the two, such as a failed check while the new process warms up.
+func (gr *grouper) trackRecovery(name api.InstanceName) {
+	latest := gr.instances[name]
+	t := latest.transition
+	if actionOf(t).isLoss() {
+		delete(latest.group.recovered, t.ID)
+		gr.losses[name] = append(gr.losses[name], latest)
+	}
+	if t.To != history.ConditionHealthy {
+		return
+	}
+	for _, loss := range gr.losses[name] {
+		if loss.transition.Version == t.Version && followsClosely(loss.transition, t) {
+			loss.group.recovered[t.ID] = timeOf(t)
+		}
+	}
+	delete(gr.losses, name)
 }
 
 // groupFor returns the group in which a transition is a main one. It may be a new group.
@@ -134,9 +183,10 @@ func (gr *grouper) groupFor(t *history.Transition, previous instanceState) *grou
 		firstOpen = max(firstOpen, previous.group.position)
 	}
 	key := keyOf(t)
+	key.isRestart = gr.restarts[t]
 	g := gr.latest[key]
 	if g == nil || g.position < firstOpen || !g.continuesWith(t) {
-		g = &group{groupKey: key, position: len(gr.groups)}
+		g = &group{groupKey: key, position: len(gr.groups), recovered: map[string]time.Time{}}
 		gr.groups = append(gr.groups, g)
 		gr.latest[key] = g
 	}

@@ -60,7 +60,7 @@ func (g *group) message() string {
 
 // verb says what the instances of the group did.
 func (g *group) verb() string {
-	if g.isRestart() {
+	if g.isRestart {
 		return "restarted"
 	}
 	// A crash loop can mix failed starts with later exits. It is described as "at startup" only if
@@ -72,9 +72,6 @@ func (g *group) verb() string {
 	}
 	return verbOf(g.first())
 }
-
-// isRestart reports whether all instances of the group were stopped and are back.
-func (g *group) isRestart() bool { return g.action == stopped && g.recoveries == len(g.main) }
 
 func repetitions(count int, period time.Duration) string {
 	if count == 1 {
@@ -165,10 +162,10 @@ func silence(c *history.Cause) string {
 
 // outcome says whether lost instances came back within maxGap. A later return is a separate event.
 func (g *group) outcome(instances int) string {
-	if !g.action.isLoss() || g.isRestart() {
-		return ""
+	if !g.action.isLoss() || g.action == stopped {
+		return "" // The verb of a stop already says whether it was a restart.
 	}
-	back := g.healthyAtEnd()
+	back := len(g.recovered)
 	last := actionOf(g.last())
 	isStarting := instances == 1 && last.restartsChecks()
 	hasEnded := last != g.action && (last == lostHeartbeats || last == stopped)
@@ -182,22 +179,8 @@ func (g *group) outcome(instances int) string {
 	case back < instances:
 		return fmt.Sprintf("%d came back", back)
 	case sumOf(g.main, occurrences) == 1:
-		return "recovered after " + formatDuration(g.duration())
+		return "recovered after " + formatDuration(g.recovered[g.first().ID].Sub(g.begin()))
 	default:
 		return "came back"
 	}
-}
-
-// healthyAtEnd counts the instances that were healthy after their last transition in the group.
-func (g *group) healthyAtEnd() int {
-	healthy := map[string]bool{} // by ID
-	for _, t := range g.all {
-		// The condition in a failed start is that of another process with the same ID.
-		if t.To == history.ConditionHealthy && t.Cause.Exit == nil {
-			healthy[t.ID] = true
-		} else {
-			delete(healthy, t.ID)
-		}
-	}
-	return len(healthy)
 }

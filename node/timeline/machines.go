@@ -91,7 +91,7 @@ func (f *machineFailure) message() string {
 	}
 	back := 0
 	for _, g := range f.groups {
-		back += g.recoveries
+		back += len(g.recovered)
 	}
 	if back > 0 {
 		text += fmt.Sprintf("; %d came back", back)
