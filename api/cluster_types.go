@@ -169,6 +169,11 @@ type Diagnosis struct {
 	DiskSync    registry.Duration `json:"disk_sync"`            // median time of a sync; 0 if the disk is full
 	DiskError   string            `json:"disk_error,omitempty"` // why DiskSync could not be measured
 	Links       []Link            `json:"links"`                // to all other nodes
+
+	// The registry is full when its size reaches the capacity of the leader. Both are in bytes. A
+	// node of version 0.1 reports neither.
+	RegistrySize     uint64 `json:"registry_size,omitempty"`
+	RegistryCapacity uint64 `json:"registry_capacity,omitempty"`
 }
 
 // Link tells whether the responding node reaches the ports of another node. The error of a

@@ -2204,6 +2204,7 @@ components:
         mixed_weights:
           type: boolean
           description: Some instances [count with](balancing.md#weights) Consul's default weight 1, and others with the default 100 of this API.
+        mixed_versions: {type: boolean, description: 'The service has automatic rollouts, and its instances do not all have the same version.'}
         tags: {type: array, items: {type: string}}
         zones:
           type: object
@@ -2374,7 +2375,7 @@ components:
       description: A group of related transitions.
       required: [kind, message, time, end, transitions]
       properties:
-        kind: {type: string, enum: [incident, failover, crash, unhealthy, rollback, release, cluster, change], description: 'See [the kinds](history.md#events).'}
+        kind: {type: string, enum: [incident, failover, crash, unhealthy, rollback, release, cluster, change, node, down, degraded], description: 'See [the kinds](history.md#events). Only `muster why --follow` prints the last three.'}
         service: {$ref: '#/components/schemas/Name', description: Absent for a failed machine and for the cluster.}
         message:
           type: string
@@ -2863,6 +2864,8 @@ components:
         disk_full: {type: boolean, description: The node accepts only urgent writes.}
         disk_sync: {$ref: '#/components/schemas/Duration', description: The median time of a sync; 0 if the disk is full.}
         disk_error: {type: string, description: Why `disk_sync` could not be measured.}
+        registry_size: {type: integer, format: int64, description: The estimated memory of the registry in bytes.}
+        registry_capacity: {type: integer, format: int64, description: 'The size at which [the registry is full](limits.md#the-registry) while this node leads.'}
         links:
           type: array
           items:

@@ -31,6 +31,10 @@ type ServiceSummary struct {
 	// our default 100.
 	MixedWeights bool `json:"mixed_weights,omitempty"`
 
+	// MixedVersions means that the service has automatic rollouts, and that its instances differ in
+	// their version or in whether they have one.
+	MixedVersions bool `json:"mixed_versions,omitempty"`
+
 	Zones     map[string]ZoneSummary `json:"zones"`                // instances without a zone are under ""
 	ChangedAt registry.Time          `json:"changed_at,omitempty"` // the time of ModifyIndex
 

@@ -68,7 +68,10 @@ func isHandlerError(err error) bool {
 func (n *Node) handleRelayedCalls() {
 	callSelf.Handle(n.peers, func(context.Context, rpc.None) (api.Self, error) { return n.Self(), nil })
 	callDiagnose.Handle(n.peers, func(ctx context.Context, _ rpc.None) (api.Diagnosis, error) {
-		return n.config.Admin.Diagnose(ctx), nil
+		d := n.config.Admin.Diagnose(ctx)
+		d.RegistrySize = uint64(n.state().Size())
+		d.RegistryCapacity = uint64(n.config.Memory.State())
+		return d, nil
 	})
 	callEvents.Handle(n.peers, func(context.Context, rpc.None) ([]api.ClusterEvent, error) {
 		return n.config.Admin.Events(), nil

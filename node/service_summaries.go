@@ -78,7 +78,17 @@ func summarize(s *catalog.Service, instances []*registry.Instance) api.ServiceSu
 		}
 	}
 	summary.MixedWeights = consulDefault && ownDefault
+	summary.MixedVersions = s.Policy().RolloutDuration() > 0 && hasMixedVersions(instances)
 	return summary
+}
+
+// hasMixedVersions tells a missing version from an empty one, because rollouts reject the latter.
+func hasMixedVersions(instances []*registry.Instance) bool {
+	first, firstHasOne := instances[0].Metadata["version"]
+	return slices.ContainsFunc(instances, func(i *registry.Instance) bool {
+		version, hasOne := i.Metadata["version"]
+		return version != first || hasOne != firstHasOne
+	})
 }
 
 // summarizeSites counts the healthy copies from each other site. It returns nil if there are none.

@@ -496,6 +496,5 @@ func TestDoctorNamesAnOldVersionThatReturns(t *testing.T) {
 	m.operator("rollout abort shop 1").wantSuccess()
 	m.operator("doctor").wantOutput("no traffic: old (version 1)", "muster rollout retry shop 1")
 	m.operator("deregister shop new").wantSuccess()
-	m.operator("doctor").
-		wantOutput("shop: no other version is healthy, so all traffic is going to a rejected version")
+	m.operator("doctor").wantOutput("shop: degraded: all traffic is going to a rejected version: 1", "Check shop first")
 }

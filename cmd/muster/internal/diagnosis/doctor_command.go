@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -18,17 +19,17 @@ func Doctor(p *cli.Program) *cobra.Command {
 		Use:   "doctor",
 		Short: "Check the cluster for problems and suggest fixes",
 		Long: `Check the cluster for problems and suggest fixes. The checks cover:
-  - the cluster: reachability, quorum, node health, replication lag and versions
+  - the cluster: reachability, quorum, node health, replication lag, versions and the capacity of the registry
   - the network: connectivity between nodes, certificates and tokens
   - the machines: clock skew, free disk space and disk sync latency
-  - the services: instance health, failing calls, weights, traffic splits and stalled 'muster sync' processes
+  - the services: their conditions, failing calls, weights, traffic splits and stalled 'muster sync' processes
 
 Incidents, crashes and rollbacks from the last 24 hours are listed as notes.
 
 The command needs the address of only one node or load balancer, and works even if the cluster has no leader. In a
 secure cluster, it requires operator permissions.
 
-The exit status is 1 if a check fails, and 4 if no node responds. Warnings and notes do not affect the exit status.`,
+The exit status is 1 if a check fails, and 4 if no node responds. Warnings, notes and skipped checks do not affect it.`,
 		Example: `  muster doctor --addr http://10.0.0.1:7300
   muster doctor -o json | jq '.results[] | select(.status == "failed")'`,
 		Args: cli.ExactArgs(),
@@ -76,11 +77,15 @@ func showReport(report doctor.Report) string {
 	if report.Status == doctor.OK {
 		b.WriteString("All checks passed.\n")
 	}
-	if report.Status == doctor.Warning {
-		fmt.Fprintf(&b, "Found %s; see the advice above.\n", cli.CountOf(report.Count(doctor.Warning), "warning"))
+	if warnings := report.Count(doctor.Warning); report.Status == doctor.Warning && warnings > 0 {
+		fmt.Fprintf(&b, "Found %s; see the advice above.\n", cli.CountOf(warnings, "warning"))
 	}
-	if report.Count(doctor.Note) > 0 {
-		b.WriteString("There were problems in the last 24 hours; see 'muster why --since 24h'.\n")
+	if skipped := report.Count(doctor.Skipped); skipped > 0 {
+		fmt.Fprintf(&b, "Could not complete %s, so there may be other problems.\n", cli.CountOf(skipped, "check"))
+	}
+	isPastEvent := func(r doctor.Result) bool { return r.Check == "last_day" && r.Status == doctor.Note }
+	if slices.ContainsFunc(report.Results, isPastEvent) {
+		b.WriteString("For more about the last 24 hours, run 'muster why --since 24h'.\n")
 	}
 	return strings.TrimPrefix(b.String(), "\n")
 }

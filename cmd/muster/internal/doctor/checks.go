@@ -3,7 +3,12 @@ package doctor
 import (
 	"fmt"
 	"strings"
+
+	"github.com/musterhq/muster/internal/escape"
 )
+
+// maxNamed limits how many services, instances or tokens one check names.
+const maxNamed = 10
 
 // Status is the outcome of a check.
 type Status string
@@ -12,14 +17,16 @@ type Status string
 const (
 	OK      Status = "ok"
 	Note    Status = "note"    // a past event, which does not reflect the current state
-	Skipped Status = "skipped" // another failure prevents the check
+	Skipped Status = "skipped" // the check lacks evidence, and has found no problem in the rest
 	Warning Status = "warning" // needs attention, but it is still safe to restart a node
 	Failed  Status = "failed"
 )
 
 // Report holds the results of all checks.
 type Report struct {
-	Status  Status   `json:"status"` // the worst of the results; never [Note] or [Skipped]
+	// Status is the worst of the results, and never [Note] or [Skipped]. A skipped check counts as a
+	// warning, because it may have missed a problem.
+	Status  Status   `json:"status"`
 	Results []Result `json:"results"`
 }
 
@@ -58,7 +65,29 @@ func (f *findings) orOK(format string, args ...any) findings {
 	return *f
 }
 
+// orOKWithout is like orOK, but the check counts as skipped if it lacks the evidence of some nodes.
+func (f *findings) orOKWithout(unchecked []*node, format string, args ...any) findings {
+	if len(*f) == 0 && len(unchecked) > 0 {
+		return skip("found no problem, but could not check " + names(unchecked))
+	}
+	return f.orOK(format, args...)
+}
+
+// limited replaces the findings beyond maxNamed with a warning that counts them.
+func (f findings) limited(what, hint string) findings {
+	if more := len(f) - maxNamed; more > 0 {
+		f = f[:maxNamed]
+		f.add(Warning, "", fmt.Sprintf("additional %s: %d", what, more), hint)
+	}
+	return f
+}
+
 func skip(reason string) findings { return findings{{Status: Skipped, Message: reason}} }
+
+// skipUnread is the result of a check whose request has failed.
+func skipUnread(what string, err error) findings {
+	return skip("could not read " + what + ": " + escape.Line(err.Error()))
+}
 
 // check is one of the checks in a report.
 type check struct {
@@ -78,6 +107,7 @@ func (s *survey) checks() []check {
 		{group: "cluster", name: "health", run: s.checkHealth},
 		{group: "cluster", name: "replication", run: s.checkReplication},
 		{group: "cluster", name: "version", run: s.checkVersions},
+		{group: "cluster", name: "capacity", run: s.checkCapacity},
 		{group: "network", name: "peer_port", run: s.checkPeerPorts},
 		{group: "network", name: "gossip_port", run: s.checkGossipPorts},
 		{group: "network", name: "certificates", run: s.checkCertificates},
@@ -108,10 +138,11 @@ func (s *survey) report() Report {
 		}
 	}
 
-	for _, status := range []Status{Warning, Failed} {
-		if report.Count(status) > 0 {
-			report.Status = status
-		}
+	switch {
+	case report.Count(Failed) > 0:
+		report.Status = Failed
+	case report.Count(Warning)+report.Count(Skipped) > 0:
+		report.Status = Warning
 	}
 	return report
 }
@@ -122,4 +153,12 @@ func names(nodes []*node) string {
 		list[i] = n.ID
 	}
 	return strings.Join(list, ", ")
+}
+
+// listOf joins up to maxNamed names, and counts the rest.
+func listOf(names []string) string {
+	if more := len(names) - maxNamed; more > 0 {
+		return fmt.Sprintf("%s, and %d more", strings.Join(names[:maxNamed], ", "), more)
+	}
+	return strings.Join(names, ", ")
 }

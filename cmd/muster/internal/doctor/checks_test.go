@@ -30,7 +30,8 @@ func healthySurvey() *survey {
 			self:        api.Self{State: state, AppliedIndex: 9, Version: "v1"},
 			clockOffset: time.Hour,
 			diagnosis: api.Diagnosis{
-				DiskFree: 100, DiskReserve: 10, Links: []api.Link{{RaftID: "n1"}, {RaftID: "n2"}, {RaftID: "n3"}},
+				DiskFree: 100, DiskReserve: 10, RegistrySize: 10, RegistryCapacity: 100,
+				Links: []api.Link{{RaftID: "n1"}, {RaftID: "n2"}, {RaftID: "n3"}},
 			},
 		})
 	}
@@ -39,16 +40,29 @@ func healthySurvey() *survey {
 }
 
 func TestChecks(t *testing.T) {
-	const skippedServices = "skipped instances, skipped syncs, skipped calls, skipped weights, skipped splits, " +
-		"skipped last_day"
+	const (
+		skippedServices = "skipped instances, skipped syncs, skipped calls, skipped weights, skipped splits, " +
+			"skipped last_day"
+		skippedCluster  = "skipped version, skipped capacity"
+		skippedMachines = "skipped clock, skipped disk_space, skipped disk_sync"
+	)
 	refused := errors.New("refused")
 	setHealth := func(s *survey, i int, health string) { s.nodes[i].Health, s.cluster.FailureTolerance = health, 0 }
-	loseLeader := func(s *survey) { s.cluster.Leader, s.cluster.Writes.Available = "", false }
+	loseLeader := func(s *survey) {
+		s.cluster.Leader, s.cluster.Writes.Available = "", false
+		s.readRegistry(t.Context())
+	}
+	has := func(c api.ServiceCondition) func(*survey) {
+		c.Service = "shop"
+		return func(s *survey) { s.conditions.Services = []api.ServiceCondition{c} }
+	}
+	expiredAgo := func(d time.Duration) api.Token { return api.Token{Name: "a", ExpiresAt: time.Now().Add(-d)} }
 	soon := time.Now().Add(time.Hour)
 	kill := func(s *survey, dead ...int) {
 		for _, i := range dead {
 			setHealth(s, i, api.NodeUnreachable)
 			s.nodes[i].err, s.nodes[i].State, s.nodes[i].self = refused, "unknown", api.Self{}
+			s.nodes[i].diagnosis.RegistryCapacity = 0
 			for _, n := range s.nodes {
 				n.diagnosis.Links[i].PeerError, n.diagnosis.Links[i].GossipTCPError = "refused", "refused"
 			}
@@ -58,25 +72,31 @@ func TestChecks(t *testing.T) {
 		change func(s *survey)
 		want   string
 	}{
-		"healthy":   {func(*survey) {}, ""},
-		"one node":  {func(s *survey) { s.nodes = s.nodes[:1] }, "warning quorum"},
-		"dead node": {func(s *survey) { kill(s, 2) }, "failed reachability n3, warning quorum"},
+		"healthy":  {func(*survey) {}, ""},
+		"one node": {func(s *survey) { s.nodes = s.nodes[:1] }, "warning quorum"},
+		"dead node": {
+			func(s *survey) { kill(s, 2) },
+			"failed reachability n3, warning quorum, " + skippedCluster + ", " + skippedMachines,
+		},
 		"firewall before all ports": {
 			func(s *survey) { kill(s, 2); s.nodes[2].seenAlive = true },
-			"failed reachability n3, warning quorum, failed peer_port n3, failed gossip_port n3",
+			"failed reachability n3, warning quorum, skipped replication, " + skippedCluster +
+				", failed peer_port n3, failed gossip_port n3, " + skippedMachines,
 		},
 		"no quorum": {
 			func(s *survey) { kill(s, 0, 1); loseLeader(s) },
-			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, skipped tokens, " +
-				skippedServices,
+			"failed reachability n1, failed reachability n2, failed quorum, skipped replication, " + skippedCluster +
+				", skipped tokens, " + skippedMachines + ", " + skippedServices,
 		},
 		"no leader": {
 			loseLeader,
 			"failed quorum, skipped replication, skipped tokens, " + skippedServices,
 		},
-		"no writes": {
-			func(s *survey) { s.cluster.Writes.Available = false },
-			"failed quorum, skipped tokens, " + skippedServices,
+		"no writes": {func(s *survey) { s.cluster.Writes.Available = false }, "failed quorum"},
+		"no diagnosis": {
+			func(s *survey) { s.nodes[1].diagnosis, s.nodes[1].diagnosisErr = api.Diagnosis{}, refused },
+			"failed reachability n2, skipped capacity, skipped peer_port, skipped gossip_port, skipped disk_space, " +
+				"skipped disk_sync",
 		},
 		"closed HTTP port": {func(s *survey) { s.nodes[1].directErr = refused }, "failed reachability n2"},
 		"tunnel to one node": {func(s *survey) {
@@ -112,8 +132,8 @@ func TestChecks(t *testing.T) {
 				"TLS: expired"
 			s.nodes[0].diagnosis.Links[1].TLSFailed = true
 		},
-			"failed reachability n2, warning quorum, failed health n2, failed peer_port n2, failed gossip_port n2, " +
-				"failed certificates n2"},
+			"failed reachability n2, warning quorum, failed health n2, skipped version, failed peer_port n2, " +
+				"failed gossip_port n2, failed certificates n2, " + skippedMachines},
 		"TLS: refused renewal": {func(s *survey) { s.nodes[1].TLS.ReloadError = "tls.key" }, "failed certificates n2"},
 		"TLS: other gossip key": {func(s *survey) {
 			s.nodes[1].TLS.GossipKeys, s.nodes[0].diagnosis.Links[1].GossipUDPError = []string{"b", "a"}, "no response"
@@ -125,33 +145,49 @@ func TestChecks(t *testing.T) {
 		"token was rotated": {
 			func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}, {Name: "a"}} }, "",
 		},
+		"token has expired":      {func(s *survey) { s.tokens = []api.Token{expiredAgo(time.Second)} }, "warning tokens"},
+		"token expired long ago": {func(s *survey) { s.tokens = []api.Token{expiredAgo(8 * 24 * time.Hour)} }, ""},
+		"replaced token has expired": {
+			func(s *survey) { s.tokens = []api.Token{expiredAgo(time.Hour), {Name: "a"}} }, "note tokens",
+		},
 
-		"no healthy instance": {
-			func(s *survey) { s.services = []api.ServiceSummary{{Instances: 2, Unknown: 1, Maintenance: 1}} },
-			"warning instances",
-		},
-		"one healthy instance": {
-			func(s *survey) { s.services = []api.ServiceSummary{{Instances: 2, Healthy: 1, Unhealthy: 1}} }, "",
-		},
-		"all in maintenance": {
-			func(s *survey) { s.services = []api.ServiceSummary{{Instances: 2, Maintenance: 2}} }, "",
+		"full registry":        {func(s *survey) { s.nodes[0].diagnosis.RegistrySize = 100 }, "warning capacity"},
+		"nearly full registry": {func(s *survey) { s.nodes[0].diagnosis.RegistrySize = 80 }, "warning capacity"},
+		"small follower":       {func(s *survey) { s.nodes[1].diagnosis.RegistryCapacity = 10 }, "warning capacity n2"},
+		"version 0.1": {func(s *survey) {
+			s.conditionsErr = api.ErrPathNotFound
+			for _, n := range s.nodes {
+				n.diagnosis.RegistryCapacity = 0
+			}
+		}, "skipped capacity, skipped instances, skipped calls, skipped splits"},
+
+		"crashed":     {has(api.ServiceCondition{Condition: api.ConditionDown, Cause: api.CauseCrashed}), "warning instances"},
+		"later cause": {has(api.ServiceCondition{Condition: api.ConditionDegraded, Cause: "new"}), "warning instances"},
+		"maintenance": {has(api.ServiceCondition{Condition: api.ConditionMaintenance}), ""},
+		"working":     {has(api.ServiceCondition{Condition: api.ConditionWorking, Message: "p1 is starting"}), ""},
+		"stale state": {
+			has(api.ServiceCondition{Condition: api.ConditionUnknown, Cause: api.CauseStaleState}),
+			"warning instances, warning calls",
 		},
 		"dead sync": {func(s *survey) { s.deadSyncs = []deadSync{{owner: "consul:dc1"}} }, "warning syncs"},
 
-		"failing calls": {func(s *survey) {
-			s.calls.Services = []api.ServiceCalls{
-				{FailedRatio: 0.009},
-				{FailedRatio: 0.01, Failing: true},
-			}
-		}, "warning calls"},
-		"failing instance": {func(s *survey) {
-			s.calls.Services = []api.ServiceCalls{{Instances: []api.InstanceFailures{{Failing: true}}}}
-		}, "warning calls"},
-		"missing reports": {func(s *survey) { s.calls.MissingNodes = []string{"n2"} }, "skipped calls"},
+		"failing calls": {
+			has(api.ServiceCondition{Condition: api.ConditionDegraded, Cause: api.CauseCallsFailing}), "warning calls",
+		},
+		"unhealthy and failing": {
+			has(api.ServiceCondition{Condition: api.ConditionDown, Cause: api.CauseUnhealthy, FailedRatio: 1}),
+			"warning instances, warning calls",
+		},
+		"missing reports": {
+			has(api.ServiceCondition{Condition: api.ConditionUnknown, Cause: api.CauseMissingReports}), "warning calls",
+		},
+		"incomplete history": {func(s *survey) { s.lastDay.CompleteSince = &soon }, "note last_day"},
 
-		"wrong clock":      {func(s *survey) { s.nodes[0].clockOffset -= 2 * time.Second }, "failed clock n1"},
-		"imprecise clock":  {func(s *survey) { s.nodes[0].clockOffset, s.nodes[0].clockError = 0, time.Hour }, ""},
-		"full disk":        {func(s *survey) { s.nodes[0].diagnosis.DiskFull = true }, "failed disk_space n1"},
+		"wrong clock":     {func(s *survey) { s.nodes[0].clockOffset -= 2 * time.Second }, "failed clock n1"},
+		"imprecise clock": {func(s *survey) { s.nodes[0].clockOffset, s.nodes[0].clockError = 0, time.Hour }, ""},
+		"full disk": {
+			func(s *survey) { s.nodes[0].diagnosis.DiskFull = true }, "failed disk_space n1, skipped disk_sync",
+		},
 		"nearly full disk": {func(s *survey) { s.nodes[0].diagnosis.DiskFree = 19 }, "warning disk_space n1"},
 		"slow disks": {func(s *survey) {
 			s.nodes[0].diagnosis.DiskSync = registry.Duration(200 * time.Millisecond)
@@ -176,8 +212,13 @@ func TestChecks(t *testing.T) {
 					t.Errorf("wrong advice: %+v, want advice exactly for failures and warnings", r)
 				}
 			}
-			if strings.Join(got, ", ") != test.want ||
-				(report.Status == Failed) != strings.Contains(test.want, "failed") {
+			status := OK
+			if strings.Contains(test.want, "failed") {
+				status = Failed
+			} else if strings.Contains(test.want, "warning") || strings.Contains(test.want, "skipped") {
+				status = Warning
+			}
+			if strings.Join(got, ", ") != test.want || report.Status != status {
 				t.Errorf("got %s with %q, want %q", report.Status, got, test.want)
 			}
 		})
@@ -190,6 +231,44 @@ func TestNoQuorumIsNotReportedWhileWritesSucceed(t *testing.T) {
 	s.nodes[2].Health = api.NodeUnreachable
 	if got := fmt.Sprint(s.checkQuorum()); !strings.Contains(got, "writes still succeed") {
 		t.Errorf("got %s, want a warning that writes still succeed", got)
+	}
+}
+
+func TestRunningVotersAreNotALostQuorum(t *testing.T) {
+	for _, health := range []string{api.NodeUnhealthy, api.NodeCatchingUp} {
+		for _, voters := range []int{1, 3} {
+			s := healthySurvey()
+			s.nodes = s.nodes[:voters]
+			s.cluster.Writes = api.Writes{Reason: "disk full"}
+			for _, n := range s.nodes {
+				n.Health = health
+			}
+			got := fmt.Sprint(s.checkQuorum())
+			if !strings.Contains(got, "writes are failing: disk full") || strings.Contains(got, "recover") {
+				t.Errorf("with %d voters that are %s, got %s, want the reason and no recovery", voters, health, got)
+			}
+		}
+	}
+}
+
+func TestServiceToCheckFirstLeads(t *testing.T) {
+	s := healthySurvey()
+	add := func(name string, c api.Condition, cause api.Cause, message string, causedBy ...string) {
+		s.conditions.Services = append(s.conditions.Services,
+			api.ServiceCondition{Service: name, Condition: c, Cause: cause, Message: message, CausedBy: causedBy})
+	}
+	for n := range 1000 {
+		add(fmt.Sprint("a", n), api.ConditionUnknown, api.CauseMissingReports, "no reports")
+	}
+	add("orders", api.ConditionDown, api.CauseCallsFailing, "failing", "payments")
+	add("payments", api.ConditionWorking, "", "calls from orders are failing")
+	s.conditions.CheckFirst = "payments"
+
+	f := s.checkCalls()
+	if len(f) != 3 || !strings.HasPrefix(f[0].Hint, "Check payments first") ||
+		!strings.Contains(f[1].Hint, "errors of payments") ||
+		!strings.HasSuffix(f[2].Message, "a9, and 990 more: unknown: no reports") {
+		t.Errorf("got %+v, want payments, orders, and one warning for the rest", f)
 	}
 }
 
@@ -244,7 +323,6 @@ func TestRolloutProblems(t *testing.T) {
 		"baseline without version": {healthy: []string{"", "bad"}},
 		"no instance":              {},
 		"old version":              {healthy: []string{"2", "1", "bad"}, want: "serving traffic: 1, 2"},
-		"only a rejected version":  {healthy: []string{"bad"}, want: "going to a rejected version: bad"},
 		"old version in a rollout": {healthy: []string{"1", "2", "canary"}, running: advancing},
 		"short pause":              {healthy: []string{"bad", "canary"}, running: paused(time.Minute)},
 		"long pause":               {running: paused(time.Hour), want: "undecided after 1h"},
@@ -261,7 +339,7 @@ func TestRolloutProblems(t *testing.T) {
 		for _, version := range test.healthy {
 			healthy = append(healthy, instanceOf(version, registry.Healthy))
 		}
-		got, _ := rolloutProblem(p, healthy, test.running)
+		got, _ := release{policy: p, instances: healthy, running: test.running}.rolloutProblem()
 		if !strings.Contains(got, test.want) || (got == "") != (test.want == "") {
 			t.Errorf("%s: got %q, want %q", name, got, test.want)
 		}
@@ -270,35 +348,6 @@ func TestRolloutProblems(t *testing.T) {
 
 func instanceOf(version string, status registry.Status) *registry.Instance {
 	return &registry.Instance{ID: "m" + version, Status: status, Metadata: map[string]string{"version": version}}
-}
-
-func TestHeldInstancesOfARejectedVersion(t *testing.T) {
-	p := &registry.Policy{Service: "shop", Rollouts: registry.Rollouts{
-		{Version: "1", State: registry.RolloutSkipped},
-		{Version: "2", State: registry.RolloutRolledBack},
-		{Version: "3", State: registry.RolloutRunning},
-	}}
-	baseline := instanceOf("1", registry.Healthy)
-	expired := instanceOf("2", registry.Unhealthy)
-	expired.Expired = true
-	for name, test := range map[string]struct {
-		instances []*registry.Instance
-		isFound   bool
-	}{
-		"held":              {[]*registry.Instance{baseline, instanceOf("2", registry.Healthy)}, true},
-		"held, not healthy": {[]*registry.Instance{baseline, instanceOf("2", registry.Unhealthy)}, true},
-		"canary":            {[]*registry.Instance{baseline, instanceOf("3", registry.Healthy)}, false},
-		"process is gone":   {[]*registry.Instance{baseline, expired}, false},
-		"last resort":       {[]*registry.Instance{instanceOf("2", registry.Healthy)}, false},
-	} {
-		s := &survey{instances: map[string][]*registry.Instance{"shop": test.instances}}
-		s.cluster.Writes.Available = true
-		s.policies.Policies = []*registry.Policy{p}
-		f := s.checkSplits()
-		if isFound := strings.Contains(f[0].Message, "no traffic: m2 (version 2)"); isFound != test.isFound {
-			t.Errorf("%s: got %+v", name, f)
-		}
-	}
 }
 
 func TestExpiringCAIsReportedOnce90DaysBefore(t *testing.T) {

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/dustin/go-humanize"
+
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/internal/escape"
@@ -75,25 +77,30 @@ func (s *survey) checkReachability() (f findings) {
 	return f.orOK("all nodes are reachable")
 }
 
+// checkQuorum advises a recovery only if too few voters run. A voter that runs but is not healthy
+// still has its data, and the other checks say what it needs.
 func (s *survey) checkQuorum() (f findings) {
-	var voters, available int
-	for _, n := range s.nodes {
-		if n.Role != "voter" {
-			continue
+	voters := s.nodesThat(func(n *node) bool { return n.Role == "voter" })
+	var running, healthy int
+	for _, n := range voters {
+		if n.running() {
+			running++
 		}
-		voters++
 		if n.Health == api.NodeHealthy {
-			available++
+			healthy++
 		}
 	}
 
-	quorum := voters/2 + 1
-	count := fmt.Sprintf("%d of %d voters available", available, voters)
+	quorum := len(voters)/2 + 1
+	count := fmt.Sprintf("%d of %d voters available", healthy, len(voters))
+	if running > healthy {
+		count = fmt.Sprintf("%d of %d voters running, %d healthy", running, len(voters), healthy)
+	}
 	switch {
 	case s.cluster.ID == "":
 		f.add(Failed, "", "no cluster has formed: "+s.cluster.Writes.Reason,
 			"Start the other nodes, and check --join, --bootstrap-expect and the gossip ports.")
-	case available < quorum && !s.cluster.Writes.Available:
+	case running < quorum && !s.cluster.Writes.Available:
 		f.add(Failed, "", fmt.Sprintf("no quorum: %s, but writes require %d", count, quorum),
 			"Start or repair the other voters. If their data is lost, see 'muster recover --help'.")
 	case s.cluster.Leader == "":
@@ -103,12 +110,15 @@ func (s *survey) checkQuorum() (f findings) {
 	case !s.cluster.Writes.Available:
 		f.add(Failed, "", "writes are failing: "+s.cluster.Writes.Reason,
 			"Fix the other failures in this report. Run 'muster cluster events' to see what happened.")
-	case voters < minVoters:
+	case len(voters) < minVoters:
 		f.add(Warning, "", count+": writes will fail if a single node is lost",
 			"Run three or five voters in production.")
-	case available < quorum:
+	case healthy < quorum:
 		f.add(Warning, "", count+": writes still succeed for now, but could start failing at any time",
 			"Fix the failures listed in this report. Do not stop any nodes in the meantime.")
+	case s.cluster.FailureTolerance == 0 && running > quorum:
+		f.add(Warning, "", count+": writes may fail if a voter is lost",
+			"Do not stop a healthy node until all voters are healthy.")
 	case s.cluster.FailureTolerance == 0:
 		f.add(Warning, "", count+": writes will fail if one more voter is lost",
 			"Do not stop any nodes until all voters are available.")
@@ -143,8 +153,14 @@ func (s *survey) checkReplication() (f findings) {
 					"Otherwise, check its disk, its CPU and its connection to the leader.")
 		}
 	}
-	healthy := slices.DeleteFunc(s.responding(), func(n *node) bool { return n.Health != api.NodeHealthy })
-	return f.orOK("the Raft commit index is %d; these nodes are keeping up: %s", s.cluster.CommitIndex, names(healthy))
+	// The health of an unhealthy node does not tell whether it also lags.
+	keepsUp := func(n *node) bool {
+		isUpToDate := n.Health == api.NodeUnhealthy && n.AppliedIndex >= s.cluster.CommitIndex
+		return n.Health == api.NodeHealthy || isUpToDate
+	}
+	unchecked := s.nodesThat(func(n *node) bool { return n.running() && !keepsUp(n) })
+	return f.orOKWithout(unchecked, "the Raft commit index is %d; these nodes are keeping up: %s",
+		s.cluster.CommitIndex, names(s.nodesThat(keepsUp)))
 }
 
 func (s *survey) checkVersions() (f findings) {
@@ -160,5 +176,45 @@ func (s *survey) checkVersions() (f findings) {
 		f.add(Failed, "", "nodes are running different versions: "+strings.Join(versions, "; "),
 			"Finish the upgrade: restart the remaining nodes with the new version, one at a time.")
 	}
-	return f.orOK("%s", versions[0])
+	return f.orOKWithout(s.unresponsive(), "%s", versions[0])
+}
+
+// checkCapacity compares the size of the registry with the capacity of each node, because any of
+// them may become the leader. It only warns, since the remedy is to restart them with more memory.
+func (s *survey) checkCapacity() (f findings) {
+	const nearlyFull = 0.8 // as in the alert rules
+	const refused = "new instances and updates that make an instance larger are refused"
+	const advice = "Deregister unused instances, or give every node more memory. See docs/reference/limits.md."
+
+	reported := func(n *node) bool { return n.diagnosis.RegistryCapacity > 0 }
+	share := func(n *node) float64 {
+		return float64(n.diagnosis.RegistrySize) / float64(n.diagnosis.RegistryCapacity)
+	}
+	usage := func(n *node) string {
+		return fmt.Sprintf("%s of %s used",
+			humanize.IBytes(n.diagnosis.RegistrySize), humanize.IBytes(n.diagnosis.RegistryCapacity))
+	}
+	nodes := s.nodesThat(reported)
+	if len(nodes) == 0 {
+		return skip("cannot tell whether the registry is full, because nodes of version 0.1 do not report its size")
+	}
+	fullest := slices.MaxFunc(nodes, func(a, b *node) int { return cmp.Compare(share(a), share(b)) })
+	leader := fullest // Without a leader, assume the worst.
+	if i := slices.IndexFunc(nodes, func(n *node) bool { return n.State == api.StateLeader }); i >= 0 {
+		leader = nodes[i]
+	}
+
+	switch {
+	case share(leader) >= 1:
+		f.add(Warning, "", fmt.Sprintf("the registry is full (%s): %s, so deploys fail", usage(leader), refused), advice)
+	case share(leader) >= nearlyFull:
+		f.add(Warning, "", fmt.Sprintf("the registry is nearly full (%s); once it is, %s", usage(leader), refused),
+			advice)
+	case share(fullest) >= nearlyFull:
+		message := fmt.Sprintf("%s has less memory than the leader; if it takes over, the registry will be full "+
+			"or nearly full (%s)", fullest.ID, usage(fullest))
+		f.add(Warning, fullest.ID, message, "Give all nodes the same amount of memory.")
+	}
+	unchecked := s.nodesThat(func(n *node) bool { return !reported(n) })
+	return f.orOKWithout(unchecked, "the registry has room (%s)", usage(fullest))
 }

@@ -59,10 +59,10 @@ func findDeadSyncs(ctx context.Context, client *apiclient.Client) (syncs []deadS
 }
 
 // checkSyncs reports the dead syncs, even if their services have other healthy instances. Like
-// [survey.checkCalls], it only warns.
+// [survey.checkInstances], it only warns.
 func (s *survey) checkSyncs() (f findings) {
-	if s.deadSyncsErr != nil || !s.cluster.Writes.Available {
-		return skip("could not list expired instances")
+	if s.deadSyncsErr != nil {
+		return skipUnread("the expired instances", s.deadSyncsErr)
 	}
 	for _, dead := range s.deadSyncs {
 		message := fmt.Sprintf("sync process %s stopped renewing the leases of its instances; "+

@@ -16,8 +16,8 @@ var namedKinds = []api.HistoryKind{api.KindIncident, api.KindFailover, api.KindC
 // checkLastDay names the incidents, failovers, crashes and rollbacks of the last 24 hours, the latest
 // first.
 func (s *survey) checkLastDay() (f findings) {
-	if s.lastDayErr != nil || !s.cluster.Writes.Available {
-		return skip("could not read the history")
+	if s.lastDayErr != nil {
+		return skipUnread("the history", s.lastDayErr)
 	}
 	seen := map[api.HistoryKind]int{}
 	hasMore := false
@@ -37,8 +37,7 @@ func (s *survey) checkLastDay() (f findings) {
 	}
 
 	if begin := s.lastDay.CompleteSince; begin != nil {
-		return f.orOK("no known incidents, crashes or rollbacks, but the history is incomplete before %s",
-			localTime(*begin))
+		f.add(Note, "", "the history is incomplete before "+localTime(*begin), "")
 	}
 	return f.orOK("no incidents, crashes or rollbacks")
 }

@@ -48,7 +48,8 @@ func (s *survey) checkClocks() (f findings) {
 	}
 
 	spread := nodes[len(nodes)-1].clockOffset - nodes[0].clockOffset
-	return f.orOK("clock skew is about %s", max(time.Millisecond, spread.Round(time.Millisecond)))
+	return f.orOKWithout(s.unresponsive(), "clock skew is about %s",
+		max(time.Millisecond, spread.Round(time.Millisecond)))
 }
 
 func (s *survey) checkDiskSpace() (f findings) {
@@ -66,7 +67,7 @@ func (s *survey) checkDiskSpace() (f findings) {
 			f.add(Warning, n.ID, "the disk on "+n.ID+" is nearly full: "+space, advice)
 		}
 	}
-	return f.orOK("at least %s free", humanize.IBytes(least))
+	return f.orOKWithout(s.undiagnosed(), "at least %s free", humanize.IBytes(least))
 }
 
 func (s *survey) checkDiskSync() (f findings) {
@@ -86,5 +87,7 @@ func (s *survey) checkDiskSync() (f findings) {
 			f.add(Warning, n.ID, slow, advice)
 		}
 	}
-	return f.orOK("fsync takes %s on the slowest disk", slowest)
+	// A node does not measure a disk that is full.
+	unchecked := s.nodesThat(func(n *node) bool { return !n.isDiagnosed() || n.diagnosis.DiskFull })
+	return f.orOKWithout(unchecked, "fsync takes %s on the slowest disk", slowest)
 }

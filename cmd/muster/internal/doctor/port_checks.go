@@ -20,7 +20,7 @@ func (n *node) linkTo(other *node) api.Link {
 
 func (s *survey) checkPeerPorts() findings {
 	f := s.checkPort("peer", "TCP", func(l api.Link) string { return l.PeerError })
-	return f.orOK("all running nodes can reach each other")
+	return f.orOKWithout(s.runningWithoutProbes(), "all running nodes can reach each other")
 }
 
 func (s *survey) checkGossipPorts() findings {
@@ -31,7 +31,11 @@ func (s *survey) checkGossipPorts() findings {
 		s.checkPort("gossip", "TCP", func(l api.Link) string { return l.GossipTCPError }),
 		s.checkPort("gossip", "UDP", func(l api.Link) string { return l.GossipUDPError }),
 	)
-	return f.orOK("all running nodes can reach each other over TCP and UDP")
+	return f.orOKWithout(s.runningWithoutProbes(), "all running nodes can reach each other over TCP and UDP")
+}
+
+func (s *survey) runningWithoutProbes() []*node {
+	return s.nodesThat(func(n *node) bool { return n.running() && !n.isDiagnosed() })
 }
 
 // checkPort reports the running nodes whose port other nodes can't reach.

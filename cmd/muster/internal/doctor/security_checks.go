@@ -12,15 +12,13 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/auth"
-	"github.com/musterhq/muster/internal/escape"
 )
 
-// How long before its expiry a CA, a certificate or a token causes a warning. A CA gets the most
-// time, because its rotation involves every client.
+// How long before its expiry a CA or a certificate causes a warning. A CA gets more time, because
+// its rotation involves every client.
 const (
-	caExpiryWarning    = 90 * 24 * time.Hour
-	expiryWarning      = 30 * 24 * time.Hour
-	tokenExpiryWarning = 7 * 24 * time.Hour
+	caExpiryWarning = 90 * 24 * time.Hour
+	expiryWarning   = 30 * 24 * time.Hour
 )
 
 const tlsAdvice = "Check that --tls-dir on each node contains a valid certificate from 'muster tls issue'. " +
@@ -87,7 +85,8 @@ func (s *survey) checkCertificates() (f findings) {
 			"Renew it with 'muster tls issue --operator'.")
 	}
 	first := slices.MinFunc(expiries, time.Time.Compare)
-	return f.orOK("no certificate expires before %s", first.Local().Format(time.DateOnly))
+	unchecked := s.nodesThat(func(n *node) bool { return n.TLS == nil })
+	return f.orOKWithout(unchecked, "no certificate expires before %s", first.Local().Format(time.DateOnly))
 }
 
 // compareServicesCAs reports if the nodes have different CAs for services.
@@ -147,27 +146,4 @@ func (s *survey) checkGossipKeys() (f findings) {
 			"Copy the same gossip.keys to all nodes. Until then, new nodes may not find the cluster.")
 	}
 	return f
-}
-
-// checkTokens reports the tokens that expire soon, unless a token with the same name lasts longer.
-func (s *survey) checkTokens() (f findings) {
-	if !s.isSecure() {
-		return f.orOK("tokens are not in use: the cluster is insecure")
-	}
-	if s.tokensErr != nil || !s.cluster.Writes.Available {
-		return skip("could not list tokens")
-	}
-	lasts := func(t api.Token) bool { return t.ExpiresAt.IsZero() || time.Until(t.ExpiresAt) > tokenExpiryWarning }
-	for _, t := range s.tokens {
-		covered := slices.ContainsFunc(s.tokens, func(other api.Token) bool {
-			return other.Name == t.Name && lasts(other)
-		})
-		if !covered && time.Now().Before(t.ExpiresAt) {
-			date := t.ExpiresAt.Local().Format(time.DateTime)
-			f.add(Warning, "", fmt.Sprintf("token %s for %s expires at %s", t.ID, t.Name, date),
-				"Create a new token with '"+escape.Command("muster token create %s", t.Name)+
-					"' and deploy it to the client.")
-		}
-	}
-	return f.orOK("no tokens need to be replaced in the next 7 days")
 }

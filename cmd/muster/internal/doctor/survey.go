@@ -12,7 +12,6 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
-	"github.com/musterhq/muster/api/callreport"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registry"
 )
@@ -71,15 +70,16 @@ type survey struct {
 	deadSyncs    []deadSync
 	deadSyncsErr error
 
-	calls    api.CallList
-	callsErr error
+	conditions    api.ConditionList // without the services that are plainly working
+	conditionsErr error
 
 	policies    api.PolicyList
 	policiesErr error
 
-	// These maps have the services with automatic rollouts.
-	instances map[string][]*registry.Instance // with any status
-	running   map[string]api.Rollout          // only while a rollout is running
+	// These maps have services with automatic rollouts; see [survey.readRollouts].
+	instances   map[string][]*registry.Instance // with any status; only if their versions differ
+	running     map[string]api.Rollout          // only while a rollout is running
+	rolloutsErr error
 
 	lastDay    api.HistoryEventList
 	lastDayErr error
@@ -142,29 +142,7 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 		s.nodes = append(s.nodes, n)
 		requests.Go(func() { n.err = s.askNode(ctx, n) })
 	}
-	if s.cluster.Writes.Available {
-		requests.Go(func() {
-			// Without a filter, the node responds with the summaries that it keeps for each
-			// service.
-			list, err := get(ctx, client, apiclient.ListServices(apiclient.Query{}))
-			s.services = list.Services
-			s.servicesErr = err
-		})
-		requests.Go(func() {
-			s.calls, s.callsErr = get(ctx, client, apiclient.ListCalls("", callreport.RecentWindow))
-		})
-		requests.Go(func() { s.deadSyncs, s.deadSyncsErr = findDeadSyncs(ctx, client) })
-		requests.Go(func() { s.policiesErr = s.readPolicies(ctx) })
-		requests.Go(func() {
-			query := apiclient.TransitionQuery{Since: "24h", Limit: maxNamedEvents + 1}
-			s.lastDay, s.lastDayErr = get(ctx, client, apiclient.GetHistoryEvents(query))
-		})
-	}
-	if s.isSecure() && s.cluster.Writes.Available {
-		list, err := get(ctx, client, apiclient.ListTokens())
-		s.tokens = list.Tokens
-		s.tokensErr = err
-	}
+	requests.Go(func() { s.readRegistry(ctx) })
 	requests.Wait()
 
 	for _, n := range s.nodes {
@@ -176,31 +154,54 @@ func takeSurvey(ctx context.Context, client *apiclient.Client, addresses []strin
 	return s, ctx.Err()
 }
 
-// readPolicies sets the fields policies, instances and running.
-func (s *survey) readPolicies(ctx context.Context) (err error) {
-	if s.policies, err = get(ctx, s.client, apiclient.ListPolicies()); err != nil {
-		return err
-	}
-	s.instances = map[string][]*registry.Instance{}
-	s.running = map[string]api.Rollout{}
-	for _, p := range s.policies.Policies {
-		if p.RolloutDuration() == 0 {
-			continue
-		}
-		found, err := get(ctx, s.client, apiclient.Discover(p.Service, apiclient.Query{Status: registry.StatusAny}))
-		if err != nil && !errors.Is(err, registry.ErrServiceNotFound) {
-			return err
-		}
-		s.instances[p.Service] = found.Instances
+// errNoLeader is why the registry was not read.
+var errNoLeader = errors.New("the cluster has no leader")
 
-		if canary := p.Rollouts.Running(); canary != nil {
-			s.running[p.Service], err = get(ctx, s.client, apiclient.GetRollout(p.Service, canary.Version))
-			if err != nil {
-				return err
-			}
+// readRegistry reads the services, the tokens and the history. That works while writes fail, but
+// without a leader the responses could be arbitrarily old.
+func (s *survey) readRegistry(ctx context.Context) {
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	read := func(err *error, request func() error) {
+		*err = errNoLeader
+		if s.cluster.Leader != "" {
+			requests.Go(func() { *err = request() })
 		}
 	}
-	return nil
+
+	read(&s.conditionsErr, func() (err error) {
+		s.conditions, err = get(ctx, s.client, apiclient.ListConditions(""))
+		return err
+	})
+	read(&s.servicesErr, func() error {
+		// Without a filter, the node responds with the summaries that it keeps for each service.
+		list, err := get(ctx, s.client, apiclient.ListServices(apiclient.Query{}))
+		s.services = list.Services
+		return err
+	})
+	read(&s.deadSyncsErr, func() (err error) {
+		s.deadSyncs, err = findDeadSyncs(ctx, s.client)
+		return err
+	})
+	read(&s.lastDayErr, func() (err error) {
+		query := apiclient.TransitionQuery{Since: "24h", Limit: maxNamedEvents + 1}
+		s.lastDay, err = get(ctx, s.client, apiclient.GetHistoryEvents(query))
+		return err
+	})
+	if s.isSecure() {
+		read(&s.tokensErr, func() error {
+			list, err := get(ctx, s.client, apiclient.ListTokens())
+			s.tokens = list.Tokens
+			return err
+		})
+	}
+	read(&s.policiesErr, func() (err error) {
+		s.policies, err = get(ctx, s.client, apiclient.ListPolicies())
+		return err
+	})
+
+	requests.Wait()
+	read(&s.rolloutsErr, func() error { return s.readRollouts(ctx) })
 }
 
 // askNode asks a node at its own address. If that fails, it asks the seeds, which relay the
@@ -348,14 +349,26 @@ func isRefused(err error) bool {
 	return errors.Is(err, syscall.ECONNREFUSED) || isBadGateway
 }
 
-// responding returns the nodes that have responded to this machine, directly or through a seed.
-func (s *survey) responding() []*node {
-	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return n.err != nil })
+func (s *survey) nodesThat(match func(*node) bool) []*node {
+	return slices.DeleteFunc(slices.Clone(s.nodes), func(n *node) bool { return !match(n) })
 }
 
-// diagnosed returns the nodes that have measured their disk and their links.
-func (s *survey) diagnosed() []*node {
-	return slices.DeleteFunc(s.responding(), func(n *node) bool { return n.diagnosisErr != nil })
+// responding returns the nodes that have responded to this machine, directly or through a seed.
+func (s *survey) responding() []*node {
+	return s.nodesThat(func(n *node) bool { return n.err == nil })
+}
+
+func (s *survey) unresponsive() []*node {
+	return s.nodesThat(func(n *node) bool { return n.err != nil })
+}
+
+// isDiagnosed reports whether the node has measured its disk and its links.
+func (n *node) isDiagnosed() bool { return n.err == nil && n.diagnosisErr == nil }
+
+func (s *survey) diagnosed() []*node { return s.nodesThat((*node).isDiagnosed) }
+
+func (s *survey) undiagnosed() []*node {
+	return s.nodesThat(func(n *node) bool { return !n.isDiagnosed() })
 }
 
 func (s *survey) isSecure() bool {
