@@ -220,6 +220,14 @@ const (
 	KindChange    HistoryKind = "change"    // anything else, such as a start, a stop or a new policy
 )
 
+// The kinds that only 'muster why --follow' prints. They describe the present, and have no
+// transitions.
+const (
+	KindNode     HistoryKind = "node"     // a node of Muster is lost or not healthy
+	KindDown     HistoryKind = "down"     // a service has [ConditionDown]
+	KindDegraded HistoryKind = "degraded" // a service has only rejected versions left, or is recovering
+)
+
 // Incident is a period during which calls to a service were failing. It names no caller.
 type Incident struct {
 	// Ended distinguishes the two transitions of an incident: one is recorded while it is open, and

@@ -30,6 +30,11 @@ With --follow, the command runs until it is interrupted. It first prints the ong
   - an incident or a failover begins or ends
   - a release is rolled back
   - an instance crashes (in a crash loop, only crashes 1, 2, 10, 100 and so on are printed)
+  - a node is lost or unhealthy, unless SERVICE is given
+  - instances are lost, or a service is down or has only a rejected version left
+
+The last two are printed once they have lasted for 15 seconds, and again when they are resolved. A node that was
+stopped, and an instance that has not yet passed its checks, get 3 minutes.
 
 --follow also reports when the cluster has been unreachable or without a leader for longer than --timeout. Once the
 cluster recovers, the command reports that too and resumes where it left off.
@@ -61,7 +66,7 @@ a timestamp with a time zone (2026-12-21T02:50:00Z).`,
 	flags.StringVar(&query.Until, "until", "", "show only events at or before this time")
 	flags.IntVar(&query.Limit, "limit", 100,
 		"maximum number of events to show; with --since, the limit applies separately to each kind of event")
-	flags.BoolVar(&follow, "follow", false, "keep running and print new incidents, failovers, crashes and rollbacks")
+	flags.BoolVar(&follow, "follow", false, "keep running and print new problems and their resolutions")
 	return cmd
 }
 

@@ -22,7 +22,8 @@ const testOutageAfter = 10 * time.Second
 // followed is a history that a follower reads in virtual time. The index of an event is its position,
 // counted from 1.
 type followed struct {
-	t *testing.T
+	t         *testing.T
+	observers []observer
 
 	mu      sync.Mutex
 	cluster string
@@ -35,7 +36,9 @@ func newFollowed(t *testing.T) *followed { return &followed{t: t, cluster: "C1"}
 
 // start runs a follower until the test ends, and returns when it has read the history once.
 func (h *followed) start(query apiclient.TransitionQuery) <-chan error {
-	f := &follower{query: query, outageAfter: testOutageAfter, read: h.read, emit: h.emit}
+	f := &follower{
+		history: historyReader{query: query, read: h.read}, observers: h.observers, timeout: testOutageAfter, emit: h.emit,
+	}
 	result := make(chan error, 1)
 	go func() { result <- f.run(h.t.Context()) }()
 	synctest.Wait()
