@@ -8,6 +8,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -50,8 +51,12 @@ func readInstanceStates(ctx context.Context, client *apiclient.Client, service s
 
 func instanceState(i *registry.Instance, isStarting bool) state {
 	s := state{severity: fine, kind: api.KindUnhealthy, address: i.Address, since: i.StatusSince.Time()}
+	name := i.ID
+	if name != cli.AddressOf(i) {
+		name += " at " + i.Address
+	}
 	say := func(singular, plural string) {
-		s.message = fmt.Sprintf("%s: %s at %s %s", i.Service, i.ID, i.Address, singular)
+		s.message = fmt.Sprintf("%s: %s %s", i.Service, name, singular)
 		s.predicate = plural
 	}
 	switch {

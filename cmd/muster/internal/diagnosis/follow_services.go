@@ -42,7 +42,11 @@ type conditionKey struct {
 
 func keyOf(c api.ServiceCondition) conditionKey {
 	return conditionKey{
-		condition: c.Condition, message: c.Message, since: c.Since.UTC(), instances: c.Instances, receiving: c.Receiving,
+		condition: c.Condition,
+		message:   c.Message,
+		since:     c.Since.UTC(),
+		instances: c.Instances,
+		receiving: c.Receiving,
 	}
 }
 

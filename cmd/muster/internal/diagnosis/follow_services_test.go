@@ -191,7 +191,8 @@ func TestFollowReportsThatOnlyARejectedVersionIsLeft(t *testing.T) {
 			send(s, apiclient.Register(i))
 		}
 		register("i1", "1")
-		send(s, apiclient.SetPolicy(registry.Policy{Service: "shop", AutoRollout: new(registry.Duration(time.Hour))}, 0))
+		policy := registry.Policy{Service: "shop", AutoRollout: new(registry.Duration(time.Hour))}
+		send(s, apiclient.SetPolicy(policy, 0))
 		register("i2", "2")
 		send(s, apiclient.ChangeRollout("shop", "2", api.RolloutAbort, 0))
 		s.wantAfter(held)

@@ -37,7 +37,10 @@ func newFollowed(t *testing.T) *followed { return &followed{t: t, cluster: "C1"}
 // start runs a follower until the test ends, and returns when it has read the history once.
 func (h *followed) start(query apiclient.TransitionQuery) <-chan error {
 	f := &follower{
-		history: historyReader{query: query, read: h.read}, observers: h.observers, timeout: testOutageAfter, emit: h.emit,
+		history:   historyReader{query: query, read: h.read},
+		observers: h.observers,
+		timeout:   testOutageAfter,
+		emit:      h.emit,
 	}
 	result := make(chan error, 1)
 	go func() { result <- f.run(h.t.Context()) }()

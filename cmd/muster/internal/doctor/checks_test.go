@@ -145,7 +145,9 @@ func TestChecks(t *testing.T) {
 		"token was rotated": {
 			func(s *survey) { s.tokens = []api.Token{{Name: "a", ExpiresAt: soon}, {Name: "a"}} }, "",
 		},
-		"token has expired":      {func(s *survey) { s.tokens = []api.Token{expiredAgo(time.Second)} }, "warning tokens"},
+		"token has expired": {
+			func(s *survey) { s.tokens = []api.Token{expiredAgo(time.Second)} }, "warning tokens",
+		},
 		"token expired long ago": {func(s *survey) { s.tokens = []api.Token{expiredAgo(8 * 24 * time.Hour)} }, ""},
 		"replaced token has expired": {
 			func(s *survey) { s.tokens = []api.Token{expiredAgo(time.Hour), {Name: "a"}} }, "note tokens",
@@ -161,7 +163,9 @@ func TestChecks(t *testing.T) {
 			}
 		}, "skipped capacity, skipped instances, skipped calls, skipped splits"},
 
-		"crashed":     {has(api.ServiceCondition{Condition: api.ConditionDown, Cause: api.CauseCrashed}), "warning instances"},
+		"crashed": {
+			has(api.ServiceCondition{Condition: api.ConditionDown, Cause: api.CauseCrashed}), "warning instances",
+		},
 		"later cause": {has(api.ServiceCondition{Condition: api.ConditionDegraded, Cause: "new"}), "warning instances"},
 		"maintenance": {has(api.ServiceCondition{Condition: api.ConditionMaintenance}), ""},
 		"working":     {has(api.ServiceCondition{Condition: api.ConditionWorking, Message: "p1 is starting"}), ""},

@@ -206,7 +206,8 @@ func (s *survey) checkCapacity() (f findings) {
 
 	switch {
 	case share(leader) >= 1:
-		f.add(Warning, "", fmt.Sprintf("the registry is full (%s): %s, so deploys fail", usage(leader), refused), advice)
+		f.add(Warning, "", fmt.Sprintf("the registry is full (%s): %s, so deploys fail", usage(leader), refused),
+			advice)
 	case share(leader) >= nearlyFull:
 		f.add(Warning, "", fmt.Sprintf("the registry is nearly full (%s); once it is, %s", usage(leader), refused),
 			advice)

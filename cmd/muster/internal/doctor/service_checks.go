@@ -61,7 +61,9 @@ func (s *survey) skipWithoutConditions() findings {
 // the worst conditions follow. Services of which the node says the same share a warning. The hints
 // name a command, whose format takes a service.
 func (s *survey) showConditions(command string, selects func(api.ServiceCondition) bool) (f findings) {
-	services := slices.DeleteFunc(slices.Clone(s.conditions.Services), func(c api.ServiceCondition) bool { return !selects(c) })
+	services := slices.DeleteFunc(slices.Clone(s.conditions.Services), func(c api.ServiceCondition) bool {
+		return !selects(c)
+	})
 	rank := func(c api.ServiceCondition) int {
 		if c.Service == s.conditions.CheckFirst {
 			return -1
