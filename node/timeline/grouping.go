@@ -24,7 +24,8 @@ type group struct {
 	all  []*history.Transition // the main ones and their follow-ups, oldest first
 
 	// recovered has the time at which each instance was healthy again, if that was within maxGap of
-	// its last loss in the group. The transition that says so may belong to another group.
+	// its last loss in the group. The transition that says so may belong to another group. It is nil
+	// unless the action is a loss.
 	recovered map[string]time.Time
 }
 
@@ -186,7 +187,10 @@ func (gr *grouper) groupFor(t *history.Transition, previous instanceState) *grou
 	key.isRestart = gr.restarts[t]
 	g := gr.latest[key]
 	if g == nil || g.position < firstOpen || !g.continuesWith(t) {
-		g = &group{groupKey: key, position: len(gr.groups), recovered: map[string]time.Time{}}
+		g = &group{groupKey: key, position: len(gr.groups)}
+		if key.action.isLoss() {
+			g.recovered = map[string]time.Time{}
+		}
 		gr.groups = append(gr.groups, g)
 		gr.latest[key] = g
 	}
