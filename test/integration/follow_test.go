@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -13,7 +14,7 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// Each round records crashes while the command is between two reads, and then takes its node away.
+// After the loss of a node, each round records crashes while the command is between two reads, and then takes its node away.
 func TestWhyFollowHasNoGapsOrDuplicates(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 3)
@@ -27,17 +28,24 @@ func TestWhyFollowHasNoGapsOrDuplicates(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = follow.Wait() })
-	timeout := time.AfterFunc(3*time.Minute, func() { _ = follow.Process.Kill() })
+	timeout := time.AfterFunc(4*time.Minute, func() { _ = follow.Process.Kill() })
 	defer timeout.Stop()
 
 	lines := bufio.NewScanner(stdout)
-	next := func() (e api.HistoryEvent) {
+	nextExcept := func(ignored ...api.HistoryKind) api.HistoryEvent {
 		t.Helper()
-		if !lines.Scan() || json.Unmarshal(lines.Bytes(), &e) != nil {
-			t.Fatalf("got %q, want an event", lines.Text())
+		for {
+			var e api.HistoryEvent
+			if !lines.Scan() || json.Unmarshal(lines.Bytes(), &e) != nil {
+				t.Fatalf("got %q, want an event", lines.Text())
+			}
+			if !slices.Contains(ignored, e.Kind) {
+				return e
+			}
 		}
-		return e
 	}
+	// A service whose start has failed is down, and a node may take a while to restart.
+	next := func() api.HistoryEvent { return nextExcept(api.KindDown, api.KindNode) }
 	recorded, printed := 0, 0
 	crash := func() {
 		t.Helper()
@@ -59,6 +67,19 @@ func TestWhyFollowHasNoGapsOrDuplicates(t *testing.T) {
 				t.Fatalf("got %+v, want the crash of %s", e, want)
 			}
 			printed++
+		}
+	}
+
+	lost := c.Leader()
+	lost.Kill()
+	for _, isOngoing := range []bool{true, false} {
+		e := nextExcept(api.KindCluster)
+		if e.Kind != api.KindNode || e.Ongoing != isOngoing || !strings.Contains(e.Message, lost.Name) {
+			t.Fatalf("got %+v, want an event of %s with ongoing=%t", e, lost.Name, isOngoing)
+		}
+		if isOngoing {
+			lost.Start()
+			c.AwaitReady()
 		}
 	}
 
