@@ -1,7 +1,6 @@
 package api
 
 import (
-	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -186,32 +185,6 @@ type ServiceCalls struct {
 	Results   map[Result]uint64  `json:"results"`   // the number of tries with each result
 	Versions  []VersionTries     `json:"versions"`  // sorted by Version
 	Instances []InstanceFailures `json:"instances"` // the few that fail most, the worst first
-}
-
-// Problem says in one sentence what is wrong with the calls, or returns "". While the calls fail,
-// it names only instances that are outliers. It can contain text from clients.
-func (s *ServiceCalls) Problem() string {
-	if !s.Failing {
-		if len(s.Instances) > 0 && s.Instances[0].Failing {
-			return fmt.Sprintf("%s is failing (%s)", s.Instances[0].ID, s.Instances[0].Cause)
-		}
-		return ""
-	}
-
-	problem := Percent(s.FailedRatio) + " of calls are failing"
-	switch outliers := s.OutlierInstances(); {
-	case len(outliers) > 0:
-		return fmt.Sprintf("%s, most often on %s (%s)", problem, outliers[0].ID, outliers[0].Cause)
-	case len(s.Instances) > 0 && s.Instances[0].Failing:
-		// Open circuit breakers also make callers find no instance, so this cause comes first.
-		return fmt.Sprintf("%s (%s)", problem, s.Instances[0].Cause)
-	case s.Results[ResultNoInstance] > 0:
-		return problem + "; no instance was available"
-	case len(s.Instances) > 0:
-		return fmt.Sprintf("%s (%s)", problem, s.Instances[0].Cause)
-	default:
-		return problem
-	}
 }
 
 // VersionTries describes the tries at the instances of one version.

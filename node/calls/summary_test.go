@@ -96,8 +96,12 @@ func TestAvoidedInstanceStaysFailing(t *testing.T) {
 		c := &caller{t: t, monitor: NewMonitor(singleNode{})}
 		check := func(d time.Duration, want string) {
 			t.Helper()
-			if got := c.run(d); got.Problem() != want {
-				t.Errorf("got %+v, want the problem %q", got, want)
+			var got string
+			if instances := c.run(d).Instances; len(instances) > 0 && instances[0].Failing {
+				got = instances[0].ID + " is failing (" + instances[0].Cause + ")"
+			}
+			if got != want {
+				t.Errorf("got %q, want %q", got, want)
 			}
 		}
 		c.call(1, "p2", "1.0", 503)
@@ -116,17 +120,15 @@ func TestAvoidedInstanceStaysFailing(t *testing.T) {
 	})
 }
 
-func TestProblemNamesAnInstanceOnlyIfAnotherWorks(t *testing.T) {
-	for statusOfP3, want := range map[int]string{
-		200: "94.1% of calls are failing, most often on p2 (status 500)",
-		500: "99% of calls are failing (status 500)",
-	} {
+func TestInstanceIsAnOutlierOnlyIfAnotherWorks(t *testing.T) {
+	for statusOfP3, want := range map[int]int{200: 1, 500: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &caller{t: t, monitor: NewMonitor(singleNode{})}
 			c.call(95, "p2", "1.0", 500)
 			c.call(5, "p3", "1.0", statusOfP3)
-			if got := c.run(callreport.MinReportInterval); got.Problem() != want {
-				t.Errorf("got %q, want %q", got.Problem(), want)
+			calls := c.run(callreport.MinReportInterval)
+			if got := calls.OutlierInstances(); len(got) != want || (want > 0 && got[0].ID != "p2") {
+				t.Errorf("got the outliers %+v, want %d, which is p2", got, want)
 			}
 		})
 	}
