@@ -66,7 +66,7 @@ export async function write(method, path, body) {
 }
 
 /**
- * Yields the events of a watch in lists, as {events, node} with the name of the node that sends them. Each list leads from one
+ * Yields the events of a watch in lists, as {events, headers} with the headers of the response. Each list leads from one
  * state of the registry to a later one.
  */
 export async function* watch(query, signal) {
@@ -88,7 +88,7 @@ export async function* watch(query, signal) {
       for (const line of lines) {
         events.push(JSON.parse(line));
         if ('id' in events.at(-1)) {
-          yield {events, node: response.headers.get('Muster-Node')};
+          yield {events, headers: response.headers};
           events = [];
         }
       }

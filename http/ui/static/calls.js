@@ -130,15 +130,18 @@ function failedTries(services) {
 }
 
 function serviceChooser(view, calls) {
-  function onchange({target: {value}}) {
-    const name = namesIn(calls).includes(value) ? value : namesIn(calls).find(name => name.includes(value));
-    if (!value || !name) return;
+  const text = view.search.trim().toLowerCase();
+  const names = text ? [...namesIn(calls), ...state.services.keys()] : [];
+  const match = names.find(name => name === text) ?? names.find(name => name.includes(text));
+  function onchange() {
+    if (!match) return;
     view.search = '';
-    location.hash = href('calls', name);
+    location.hash = href('calls', match);
   }
   return [
     searchField(view, 'Show calls for a service', 'Find a service', {list: 'names', onchange}),
     h('datalist', {id: 'names'}, namesIn(calls).map(name => h('option', {}, name))),
+    h('span', {class: 'count', role: 'status'}, text && !match && 'No matching services.'),
   ];
 }
 

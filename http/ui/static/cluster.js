@@ -1,7 +1,8 @@
 // The view of the cluster: answers to an operator's questions, the nodes, and their events.
 
-import {now, write} from './api.js';
-import {button, columnHead, definitions, mark, message, time} from './components.js';
+import {Action} from './action.js';
+import {now} from './api.js';
+import {button, columnHead, definitions, mark, message, onFirstClick, time} from './components.js';
 import {h} from './dom.js';
 import {DAY, SECOND, bytes, clock, count, distinct, duration, exactClock, list, number, parseDuration, sentence}
   from './format.js';
@@ -28,13 +29,14 @@ export function cluster(view) {
   if (!c) return unavailable('the cluster', error);
   if (!c.id) return message(`${nodeName()} has not joined a cluster yet.`, h('p', {}, sentence(c.writes.reason)));
   const events = maySeeEvents() ? poll('cluster/events', 2 * SECOND).data?.events : undefined;
+  view.transfer ??= new Action();
   const questions = c.leader ? questionsWithLeader(c, events) : questionsWithoutLeader(c, events);
   return h('div', {class: 'page split'},
     h('section', {},
       h('h1', {}, h('span', {}, 'Can the cluster survive a node failure? '), survival(c)),
       definitions('questions', nodeIsDown() ? [] : [...questions, ['Are the certificates valid?', certificateAnswer(c)]]),
       nodeTable(view, c),
-      view.failure && h('p', {class: 'error rest', role: 'alert'}, view.failure)),
+      view.transfer.alert()),
     eventColumn(view, events ?? []));
 }
 
@@ -189,10 +191,9 @@ function nodeTable(view, c) {
 
 function role(view, c, node) {
   async function transfer() {
-    if (view.transferredTerm === c.term) return; // A double click must not transfer twice.
+    if (view.transferredTerm === c.term) return; // The page has yet to learn of the new leader.
     view.transferredTerm = c.term;
-    view.failure = await write('POST', 'cluster/leadership', {});
-    if (view.failure) view.transferredTerm = null;
+    if (!await view.transfer.send('POST', 'cluster/leadership', {})) view.transferredTerm = null;
   }
   if (node.health === 'stopped' || node.health === 'unhealthy') return node.health;
   if (nodeCondition(node) === 'unhealthy') return 'not responding';
@@ -200,7 +201,7 @@ function role(view, c, node) {
   if (node.state !== 'leader') return node.state;
   const possible = c.nodes.filter(isHealthyVoter).length > 1 && !nodeIsDown() && user()?.permissions.operator;
   const label = view.transferredTerm === c.term ? 'Transferring…' : 'Transfer leadership';
-  return ['leader ', possible && button(label, transfer, {class: 'quiet', id: 'transfer'})];
+  return ['leader ', possible && button(label, onFirstClick(transfer), {class: 'quiet', id: 'transfer'})];
 }
 
 function effectOfFailure(c, node) {

@@ -34,6 +34,9 @@ export function button(label, action, attributes = {class: 'quiet'}) {
   return h('button', {type: 'button', onclick, ...attributes}, label);
 }
 
+/** Wraps the action of a button that must ignore the rest of a double click, because the first click has changed the page. */
+export const onFirstClick = action => event => event.detail < 2 && action();
+
 /** The search field of a view. It keeps its text in view.search. */
 export function searchField(view, label, placeholder, attributes) {
   function oninput(event) {
@@ -140,7 +143,7 @@ export function strip({all, zones}, pitch = 8) {
   }
   const title = groups.map(([zone, instances]) => (zone && zone + ': ') + availability(instances)).join('\n');
   const width = x - pitch - 1;
-  return h('svg', {class: 'strip', width, height: 16, viewBox: `0 0 ${width} 16`, 'aria-hidden': 'true'},
+  return h('svg', {class: 'strip', width, height: 16, viewBox: `0 0 ${width} 16`, preserveAspectRatio: 'none', 'aria-hidden': 'true'},
     h('title', {}, title), shapes);
 }
 

@@ -77,6 +77,14 @@ export function isInUse(table) {
   return Boolean($(`${table} tbody :focus-visible`) || hasPointer && $(`${table} tbody:hover`));
 }
 
+const canvas = document.createElement('canvas').getContext('2d');
+
+/** Returns the width of a text in pixels. The font is a size with an optional weight, such as 'bold 14px'. */
+export function textWidth(text, font) {
+  canvas.font = `${font} ${getComputedStyle(document.body).fontFamily}`;
+  return Math.ceil(canvas.measureText(text).width);
+}
+
 /** Returns a function that computes its result once for each object. The objects must not change. */
 export function memoize(compute) {
   const results = new WeakMap();

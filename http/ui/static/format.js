@@ -12,8 +12,11 @@ export const number = new Intl.NumberFormat('en', {maximumFractionDigits: 1}).fo
 /** Formats a rate or a latency with two digits or more. */
 export const figure = n => n < 0.1 ? '<0.1' : number(n < 10 ? n : Math.round(n));
 
-/** Formats a share from 0 to 1. */
-export const percent = share => share > 0 && share < 0.001 ? '<0.1%' : `${number(share * 100)}%`;
+/** Formats a share from 0 to 1, like api.Percent. It shows 0% and 100% only if they are exact. */
+export function percent(share) {
+  if (share > 0 && share < 0.001) return '<0.1%';
+  return share > 0.999 && share < 1 ? '>99.9%' : `${number(share * 100)}%`;
+}
 
 /** Quotes text for a POSIX shell, if it needs that. It has the rule of escape.Word in Go. */
 export const shellWord = text => /^[\w@%+:,./-][\w@%+:,./=-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;

@@ -9,6 +9,7 @@ export const showHelp = () => $('#help').showModal();
 
 export function handleKeys() {
   patch($('#legend'), legend());
+  $('#show-legend').onclick = showHelp;
   addEventListener('keydown', onKey);
   $('.skip').onclick = event => {
     event.preventDefault(); // The fragment of the URL names the view.

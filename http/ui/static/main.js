@@ -137,6 +137,7 @@ setUser(await signIn());
 history.scrollRestoration = 'manual';
 addEventListener('redraw', onRedraw);
 addEventListener('hashchange', draw);
+addEventListener('resize', draw); // The map and the labels of plots depend on the width.
 document.addEventListener('visibilitychange', watchWhileVisible);
 setInterval(redraw, SECOND);
 setInterval(refreshOutputs, OUTPUT_INTERVAL);

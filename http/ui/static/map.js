@@ -2,7 +2,7 @@
 
 import {href, mark, strip} from './components.js';
 import {failedShare, isFailing, summaryOf} from './diagnosis.js';
-import {$, h, redraw} from './dom.js';
+import {$, h, redraw, textWidth} from './dom.js';
 import {compareNames, count, figure, number, percent} from './format.js';
 import {namesIn, pairKey} from './layout.js';
 import {callsTo, state} from './state.js';
@@ -11,7 +11,7 @@ const MAX_UNCONNECTED = 50; // services in the list below the map
 const MARGIN = 24; // on both sides of the page, and once more for loops in the last column
 const MIN_GAP = 36; // between columns
 const MAX_GAP = 240;
-const MAX_BOX_WIDTH = 220;
+const MAX_BOX_WIDTH = 280;
 const HEAD_LENGTH = 8;
 
 // Paths around the current point.
@@ -37,7 +37,6 @@ export function problemOf(name) {
 // The boxes are ordinary links above a drawing of the arrows. The content security policy allows no style attributes.
 const positions = new CSSStyleSheet();
 document.adoptedStyleSheets.push(positions);
-addEventListener('resize', redraw);
 
 /** Draws the calls in a layout of layout.js. */
 export function serviceMap(calls, layout) {
@@ -96,15 +95,13 @@ function scrollToFailure(names, calls) {
 
 const classes = (...names) => names.filter(Boolean).join(' ');
 
-const canvas = document.createElement('canvas').getContext('2d');
 const sum = numbers => numbers.reduce((a, b) => a + b, 0);
 
 // Returns the left and right edge of each column. Only the gaps depend on the window, so text keeps its size.
 function fitColumns({places, travel, box}) {
-  canvas.font = `${box.tall ? 'bold 14px' : '13px'} ${getComputedStyle(document.body).fontFamily}`;
   const widths = Array.from(travel, () => box.minWidth);
   for (const [name, {column}] of places) {
-    widths[column] = clamp(Math.ceil(canvas.measureText(name).width) + box.padding, widths[column], MAX_BOX_WIDTH);
+    widths[column] = clamp(textWidth(name, box.tall ? 'bold 14px' : '13px') + box.padding, widths[column], MAX_BOX_WIDTH);
   }
   // A gap with many steep arrows gets more of the free space.
   const weights = widths.map((_, column) => column && Math.sqrt((travel[column] ?? 0) + box.height));

@@ -4,7 +4,9 @@ import {now} from './api.js';
 import {command, href, link, mark, message} from './components.js';
 import {h} from './dom.js';
 import {count, duration, exactClock, list, number, sentence} from './format.js';
-import {hasNoLeader, isStale, may, nodeIsDown, nodeName, pollCalls, pollCluster, state, thisNode, user} from './state.js';
+import {
+  hasNoLeader, isStale, isWatchStalled, may, nodeIsDown, nodeName, pollCalls, pollCluster, state, thisNode, user,
+} from './state.js';
 
 /** Reports whether a node of the cluster has responded to the node that serves the page. */
 export const responds = node => node.state !== 'unknown';
@@ -41,7 +43,8 @@ export function notice(viewName) {
       adviceWithoutLeader(cluster), seeCluster);
   }
   if (isStale()) {
-    const reason = cluster.writes.reason ?? state.watchError?.message;
+    const stall = isWatchStalled() && 'the node has changes that do not reach this page; make sure no proxy is holding back responses';
+    const reason = cluster.writes.reason ?? state.watchError?.message ?? stall;
     return banner(`${nodeName()} has stopped sending updates.`, `${shownState()} This page is no longer updating.`,
       [reason && sentence(reason) + ' ', 'The other nodes may have newer data.'], openOn(otherNodes()));
   }

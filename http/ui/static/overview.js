@@ -15,7 +15,7 @@ import {MEASURES, axisFor, currentPoint, plotCells, seriesProblem} from './plots
 import {rolloutBadge} from './rollout.js';
 import {curl} from './session.js';
 import {
-  MAX_SERIES, calledServices, calls, callsTo, callsWindow, hasAllCalls, historyOfAll, isLive, may, pointsOf, pollSeries, state,
+  MAX_SERIES, calledServices, calls, callsTo, callsWindow, hasAllCalls, historyOfAll, isLive, may, pointsOf, pollSeries, state, user,
 } from './state.js';
 import {failedTries} from './tries.js';
 
@@ -70,15 +70,13 @@ function plotsOf(all) {
 
 export function overview(view) {
   const all = [...summarizeAll(), ...missingServices().map(summaryOf)].sort(byName);
-  const history = historyOfAll();
-  const isUnused = !all.length && !history.transitions.length && !history.hasFailedStarts;
-  if (isUnused) return may('write', 'hello') ? firstSteps() : nothingToSee();
+  if (!all.length) return noServices(view);
 
   const groups = Object.fromEntries(Object.keys(GROUPS).map(group => [group, all.filter(s => s.group === group)]));
   const failedMachines = outages(all, 'address');
   const words = searchWords(view);
   const filtered = Boolean(words.length || view.group);
-  const plots = all.length > 0 && all.length <= MAX_SERIES && plotsOf(all);
+  const plots = all.length <= MAX_SERIES && plotsOf(all);
   if (!(plots ? PLOT_COLUMNS : COLUMNS).includes(view.column)) view.column = null;
   const grouped = !filtered && !view.column;
   const listsHealthy = grouped && !plots;
@@ -141,7 +139,6 @@ function headline(all, {down, failing, partly, remote}) {
     parts.push(`${count(lost.length, ...words)} lost instances.`);
   }
   if (parts.length) return parts;
-  if (!all.length) return 'No services are currently registered.';
   const verdict = hasAllCalls() ? 'healthy' : 'registered'; // Checks alone do not show that a service works.
   if (all.length === 1) return [serviceLink(all[0].name), ` ${isLive() ? 'is' : 'was'} ${verdict}.`];
   return `All ${number(all.length)} services ${isLive() ? 'are' : 'were'} ${verdict}.`;
@@ -194,16 +191,19 @@ function tabs(view, all, groups) {
     Object.entries(GROUPS).filter(([group]) => isOffered(group)).map(([group, label]) => tab(group, label, groups[group])));
 }
 
+// While the table is in use, a row moves only to another heading, and new rows go to the end.
+function inStableOrder(view, rows, grouped) {
+  const keepOrder = view.order && view.searched === view.search && isInUse('.services');
+  if (!keepOrder) Object.assign(view, {order: new Map(rows.map(({name}, n) => [name, n])), searched: view.search});
+  const position = ({name}) => view.order.get(name) ?? view.order.size;
+  return rows.toSorted((a, b) => (grouped && byGroup(a, b)) || position(a) - position(b));
+}
+
 function table(view, rows, grouped, plots) {
   const limit = view.maxRows ?? MAX_ROWS;
-  // While the table is in use, its rows keep their place and heading, and new rows go to the end.
-  const keepOrder = view.headings && view.searched === view.search && isInUse('.services');
-  if (!keepOrder) Object.assign(view, {headings: new Map(), searched: view.search});
-  for (const {name, group} of rows.slice(0, limit)) {
-    if (!view.headings.has(name)) view.headings.set(name, grouped && (keepOrder ? 'New' : GROUPS[group]));
-  }
-  if (!view.headings.size) return null;
-  const sections = Map.groupBy([...view.headings.keys()].map(summaryOf), s => view.headings.get(s.name));
+  const shown = inStableOrder(view, rows.slice(0, limit), grouped);
+  if (!shown.length) return null;
+  const sections = Map.groupBy(shown, s => grouped && GROUPS[s.group]);
   const size = heading => rows.filter(s => GROUPS[s.group] === heading).length;
 
   return [
@@ -212,7 +212,7 @@ function table(view, rows, grouped, plots) {
         (plots ? PLOT_COLUMNS : COLUMNS).map(column => sortableHead(view, column)),
         plots && columnHead('Problem', 'sr-only'))),
       [...sections].map(([heading, summaries]) => h('tbody', {key: heading},
-        heading && groupRow(heading, heading !== 'New' && number(size(heading))),
+        heading && groupRow(heading, number(size(heading))),
         summaries.map(summary => row(summary, plots))))),
     rows.length > limit && h('p', {key: 'rest', class: 'rest'},
       button(`Show more (${number(rows.length)} total)`, () => view.maxRows = limit + MAX_ROWS)),
@@ -227,7 +227,7 @@ function sortableHead(view, column) {
     if (!sorted) Object.assign(view, {column, direction: 1});
     else if (view.direction > 0) view.direction = -1;
     else view.column = null;
-    view.headings = null;
+    view.order = null;
   }
   return h('th', {scope: 'col', class: column.className, 'aria-sort': sorted && order},
     button([column.label, sorted && arrow], sort, {}));
@@ -281,17 +281,25 @@ function healthyList(view, services) {
       h('p', {class: 'rest'}, button(`Show all ${number(services.length)}`, () => view.allHealthy = true)));
 }
 
-const nothingToSee = () => message(may('read', '*') ? 'Nothing is registered yet.' : 'No services are visible to you.',
-  h('p', {}, readLimit() ?? 'Services appear here within a second of registering.'));
+function noServices(view) {
+  const hasPast = historyOfAll().transitions.length > 0 || historyOfAll().hasFailedStarts;
+  let title = hasPast ? 'No services are currently registered.' : 'Nothing is registered yet.';
+  if (!may('read', '*')) title = 'No services are visible to you.';
+  const content = may('write', 'hello') ? firstSteps() : h('p', {}, readLimit() ?? 'Services appear here within a second of registering.');
+  if (!hasPast) return message(title, content);
+  return h('div', {class: 'page split'}, h('section', {class: 'message'}, h('h1', {}, title), content), feed(view));
+}
 
 function firstSteps() {
   const node = url('..').replace(/\/$/, '');
-  return message('Nothing is registered yet.',
+  return [
+    user()?.identity && h('p', {}, 'These commands need MUSTER_TOKEN_FILE and MUSTER_CA_FILE, as muster dev --secure prints them.'),
     h('p', {}, 'Start any application with muster run to register it on startup and deregister it on exit:'),
     command(`muster run hello --addr ${shellWord(node)} --port 8000 -- python3 -m http.server 8000`),
     h('p', {}, 'Or register over HTTP:'),
     command(`${curl('services/hello/instances/h1', '-X PUT ')} -d '{"address": "127.0.0.1", "port": 8000}'`),
-    h('p', {class: 'wait'}, mark('unknown'), 'Waiting for the first instance. It will appear here within a second of registering.'),
+    h('p', {class: 'wait'}, mark('unknown'), 'Waiting for an instance. It will appear here within a second of registering.'),
     h('h2', {}, 'Legend'),
-    legend());
+    legend(),
+  ];
 }

@@ -3,13 +3,14 @@
 import {now} from './api.js';
 import {CONDITION_WORDS, mark} from './components.js';
 import {CONDITIONS, isFailing} from './diagnosis.js';
-import {h, redraw} from './dom.js';
+import {$, h, redraw, textWidth} from './dom.js';
 import {MINUTE, SECOND, clock, count, distinct, exactClock, figure, list, parseDuration, percent} from './format.js';
 import {readLimit} from './notices.js';
 import {SERIES_SPAN, callsTo, callsWindow, pointsOf, pollSeries} from './state.js';
 
 const STEP = 10 * SECOND; // of the points
-const LABEL_WIDTH = 24; // of the text at a status change, in percent of the plot
+const MIN_TICK_DISTANCE = 25; // in percent of the plot
+const LABEL_GAP = 20; // pixels that a label needs beside its text
 
 /** What is plotted. The top of a scale is at least minTop, so that a single failure does not look like an outage. */
 export const MEASURES = [
@@ -127,7 +128,7 @@ export function servicePlots(view, name, transitions) {
   const figuresPeriod = view.step ? `at ${exactClock(step)}` : `last ${callsWindow()}`;
   const readout = view.step
     ? [`Values from ${period}`, !point && ': no report', '. ', events && h('b', {}, events)]
-    : 'Hover over a plot to see the values at that time.';
+    : 'Point at a plot, or tap it, to see the values at that time.';
 
   function choose(time) {
     view.step = time;
@@ -144,7 +145,6 @@ export function servicePlots(view, name, transitions) {
     event.preventDefault();
     choose(time);
   }
-  const tickLabel = tickInterval(axis) < MINUTE ? exactClock : clock;
   const cursor = view.step &&
     h('rect', {class: 'cursor', x: axis.x(step) + '%', width: axis.x(axis.begin + STEP) + '%', height: '100%'});
   const overlay = [cursor, changes.map(change => vertical('change ' + change.condition, change.x))];
@@ -160,12 +160,23 @@ export function servicePlots(view, name, transitions) {
     },
     h('svg', {class: 'changes'}, changeMarks(changes)),
     MEASURES.map(measure => [plotLabel(measure, figures, figuresPeriod), largePlot(measure, points, axis, overlay)]),
-    h('svg', {class: 'times'}, ticks(axis).map(tick => h('text', {x: axis.x(tick) + '%', y: 16}, tickLabel(tick))))),
+    h('svg', {class: 'times'}, ticks(axis).map(tick => h('text', {x: axis.x(tick) + '%', y: 16}, tickLabel(tick, tickInterval(axis)))))),
     h('p', {class: 'count'}, readout));
 }
 
-const tickInterval = ({begin, end}) =>
-  [STEP, 20 * SECOND, 30 * SECOND, MINUTE, 2 * MINUTE].find(interval => end - begin <= 4 * interval) ?? 5 * MINUTE;
+// Returns the room for a label, in percent of the plots as they were last drawn. Before that, no label has room.
+function labelWidth(text) {
+  const width = $('.plots .times')?.clientWidth;
+  if (width === undefined) redraw();
+  return 100 * (textWidth(text, '12px') + LABEL_GAP) / (width ?? 0);
+}
+
+const tickLabel = (time, interval) => interval < MINUTE ? exactClock(time) : clock(time);
+
+function tickInterval({begin, end}) {
+  const fits = interval => 100 * interval / (end - begin) >= Math.max(MIN_TICK_DISTANCE, labelWidth(tickLabel(end, interval)));
+  return [STEP, 20 * SECOND, 30 * SECOND, MINUTE, 2 * MINUTE, 5 * MINUTE].find(fits) ?? 10 * MINUTE;
+}
 
 function ticks({begin, end, x}) {
   const interval = tickInterval({begin, end});
@@ -189,9 +200,10 @@ function largePlot(measure, points, axis, overlay) {
 function changeMarks(changes) {
   let free = 100; // The text of a newer mark begins here.
   return changes.map(({x, condition, texts}, n) => {
-    const right = free - x > LABEL_WIDTH;
-    const left = !right && x - (changes[n + 1]?.x ?? 0) > LABEL_WIDTH;
-    free = left ? x - LABEL_WIDTH : x;
+    const width = labelWidth(texts[0]);
+    const right = free - x > width;
+    const left = !right && x - (changes[n + 1]?.x ?? 0) > width;
+    free = left ? x - width : x;
     return h('svg', {x: x + '%'},
       h('svg', {x: -3}, mark(condition)),
       (left || right) && h('text', {x: left ? -10 : 10, y: 12, 'text-anchor': left && 'end'}, texts[0]));

@@ -1,8 +1,9 @@
 // The latest rollout of a service: a section for its page, and a badge for lists.
 
-import {now, write} from './api.js';
-import {button, columnHead} from './components.js';
-import {h, redraw, redrawAndFocus} from './dom.js';
+import {Action} from './action.js';
+import {now} from './api.js';
+import {button, columnHead, onFirstClick} from './components.js';
+import {h, redrawAndFocus} from './dom.js';
 import {
   DAY, SECOND, compareNames, distinct, exactClock, figure, list, number, parseDuration, percent, sentence,
 } from './format.js';
@@ -14,15 +15,15 @@ const VERDICTS = {promoted: 'promoted', skipped: 'accepted without a baseline co
 
 const ACTIONS = {
   abort: {
-    label: 'Abort', states: ['running', 'promoted', 'skipped'],
+    label: 'Abort', progress: 'Aborting…', states: ['running', 'promoted', 'skipped'],
     effect: 'will be rejected. Its instances will keep running, but will receive traffic only if no other version is healthy.',
   },
   promote: {
-    label: 'Promote', states: ['running', 'rolled_back'],
+    label: 'Promote', progress: 'Promoting…', states: ['running', 'rolled_back'],
     effect: 'will be accepted immediately, and its instances will receive their full share of traffic.',
   },
   retry: {
-    label: 'Retry', states: ['rolled_back'],
+    label: 'Retry', progress: 'Retrying…', states: ['rolled_back'],
     effect: 'will be rolled out again as soon as it has a healthy instance.',
   },
 };
@@ -45,6 +46,16 @@ const pathOf = name => 'rollouts/' + encodeURIComponent(name);
 // The policy lists the versions that were running when rollouts were enabled, but they have had no rollout.
 const isRecentVerdict = ({warning, since, reason}) =>
   warning || (now() - Date.parse(since) < DAY && reason.code !== 'already_running');
+
+/** The result of a retry whose rollout has not begun, or null. The policy forgets such a version. */
+export function retryOf(view, name) {
+  const version = view.retriedVersion;
+  const rollout = rolloutsOf(name).find(rollout => rollout.version === version);
+  if (rollout && rollout.state !== 'rolled_back') view.retriedVersion = null;
+  return version && !rollout && h('section', {key: 'retry', class: 'rollout', role: 'status'},
+    h('h2', {}, `${version} is no longer rejected`),
+    h('p', {}, 'Its rollout starts as soon as it has a healthy instance.'));
+}
 
 /** The section for the page of a service, or null. Its details need a token that may read the service. */
 export function rolloutOf(view, {name, available}) {
@@ -78,27 +89,28 @@ function controls(view, {service, version, state, id, started_at: startedAt}) {
   const subject = [id, state].join();
   if (view.question?.subject !== subject) view.question = null;
   function ask(action) {
-    view.question = action && {subject, action};
+    view.question = action && {subject, action, request: new Action()};
     redrawAndFocus('.rollout .actions button');
   }
-  async function send() {
-    const {question} = view;
-    question.failure = await write('POST', `${pathOf(service)}/${question.action}`, {version});
-    redraw();
-  }
   if (view.question) {
-    const {label, effect} = ACTIONS[view.question.action];
-    return h('div', {key: 'question', class: 'actions', onkeydown: ({key}) => { if (key === 'Escape') ask(null); }},
+    const {action, request} = view.question;
+    const {label, progress, effect} = ACTIONS[action];
+    async function send() {
+      const succeeded = await request.send('POST', `${pathOf(service)}/${action}`, {version});
+      if (succeeded && action === 'retry') view.retriedVersion = version;
+    }
+    const cancel = () => request.isPending || ask(null);
+    return h('div', {key: 'question', class: 'actions', onkeydown: ({key}) => { if (key === 'Escape') cancel(); }},
       h('p', {}, `Version ${version} ${effect}`),
-      button('Cancel', () => ask(null), {class: 'button'}),
-      button(`${label} ${version}`, send, {class: 'button main'}),
-      view.question.failure && h('p', {class: 'error', role: 'alert'}, view.question.failure));
+      button('Cancel', cancel, {class: 'button', disabled: request.isPending}),
+      button(request.isPending ? progress : `${label} ${version}`, onFirstClick(send), {class: 'button main'}),
+      request.alert());
   }
   const disabled = hasNoLeader() || nodeIsDown() || !may('write', service);
   return h('div', {key: 'actions', class: 'actions'},
     h('p', {class: 'count'}, `Started at ${exactClock(Date.parse(startedAt))}.`),
     Object.entries(ACTIONS).filter(([, {states}]) => states.includes(state))
-      .map(([action, {label}]) => button(label + '…', () => ask(action), {class: 'button', id: action, disabled})));
+      .map(([action, {label}]) => button(label + '…', onFirstClick(() => ask(action)), {class: 'button', id: action, disabled})));
 }
 
 function shareBar(split, canary, available) {

@@ -1,15 +1,16 @@
 // The view of one service: what is wrong, the release, the plots, the instances by version, and then the details.
 
-import {now, servicePath, write} from './api.js';
+import {Action} from './action.js';
+import {now, servicePath} from './api.js';
 import {
-  CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hostPort, href, link, mark,
+  CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hostPort, href, link, mark, onFirstClick,
   searchField, searchText, searchWords, serviceLink, tagList,
 } from './components.js';
 import {
   CONDITIONS, causesOf, conditionOf, conditionSince, describeFailing, describeServedFrom, earliest, failedShare, failures,
   hasAddress, ids, isAvailable, isUnresponsive, outages, placeOf, sourceOf, summarizeAll, summaryOf,
 } from './diagnosis.js';
-import {h, isInUse, memoize, redraw, redrawAndFocus} from './dom.js';
+import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {feed} from './feed.js';
 import {
   HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, percent, shellArguments,
@@ -18,7 +19,7 @@ import {
 import {callsWarning, noPermission} from './notices.js';
 import {servicePlots} from './plots.js';
 import {policyOf} from './policy.js';
-import {rolloutOf} from './rollout.js';
+import {retryOf, rolloutOf} from './rollout.js';
 import {calls, callsTo, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
 import {failedTries, triesOf} from './tries.js';
 
@@ -35,7 +36,10 @@ export function service(view, name) {
   const history = historyOf(name);
   const summary = summaryOf(name);
   const registered = summary.all.length > 0;
-  if (!summary.instances.has(view.form?.id)) view.form = null;
+  view.actions ??= new Map(); // by instance
+  const edited = summary.instances.get(view.form?.id);
+  const isDone = edited?.maintenance.enabled && !view.actions.get(edited.id)?.isPending; // A write can succeed after its timeout.
+  if (!edited || isDone) view.form = null;
   return h('div', {class: 'page split'},
     h('section', {},
       h('h1', {}, registered || summary.failingCalls ? headline(summary) : `Service “${name}” not found.`),
@@ -43,6 +47,7 @@ export function service(view, name) {
         registered ? explanation(summary) : 'Nothing is registered under that name. This page will update when an instance registers.'),
       callsTo(name) && failedTries([callsTo(name)]),
       callsWarning(),
+      retryOf(view, name),
       rolloutOf(view, summary),
       servicePlots(view, name, history.transitions),
       registered && (summary.all.length > SEARCH_ABOVE || view.search) && h('div', {key: 'tools', class: 'tools'},
@@ -176,10 +181,13 @@ function table(view, summary, history) {
     const instance = summary.instances.get(id);
     if (!instance) return wideRow('gone', `${id} is no longer registered.`, '.' + id);
     if (versionOf(instance) !== version) return wideRow('gone', `${id} is now running a different version.`, '.' + id);
+    const action = view.actions.get(id);
+    const hasForm = view.form?.id === id;
+    const status = action?.isPending && !hasForm ? h('p', {role: 'status'}, 'Ending maintenance…') : action?.alert();
     return [
       row(view, instance, timeline(axis, instance, history)),
-      view.form?.id === id && wideRow('confirm', maintenanceForm(view, summary, instance)),
-      view.failure?.id === id && wideRow('error', h('p', {role: 'alert'}, view.failure.message)),
+      hasForm && wideRow('confirm', maintenanceForm(view, summary, instance)),
+      status && wideRow('status', status, '.status ' + id),
       view.opened === id && wideRow('details', details(instance)),
     ];
   }
@@ -343,12 +351,9 @@ function timeline({begin, end, step, ticks, x}, instance, history) {
 // Maintenance
 
 // Resolves to true if the write succeeded. The switch moves only when the watch reports the change.
-async function setMaintenance(view, {service, id}, maintenance) {
-  const path = `${servicePath(service)}/instances/${encodeURIComponent(id)}/maintenance`;
-  const message = await write('PUT', path, maintenance);
-  view.failure = message ? {id, message} : null;
-  redraw();
-  return !message;
+function setMaintenance(view, {service, id}, maintenance) {
+  if (!view.actions.has(id)) view.actions.set(id, new Action());
+  return view.actions.get(id).send('PUT', `${servicePath(service)}/instances/${encodeURIComponent(id)}/maintenance`, maintenance);
 }
 
 function maintenanceSwitch(view, instance) {
@@ -357,7 +362,7 @@ function maintenanceSwitch(view, instance) {
     view.form = {id: instance.id};
     redrawAndFocus('#reason');
   }
-  return button(h('i'), toggle, {
+  return button(h('i'), onFirstClick(toggle), {
     class: 'switch', role: 'switch', 'aria-checked': String(instance.maintenance.enabled),
     'aria-label': `Maintenance for ${instance.id}`,
     disabled: hasNoLeader() || nodeIsDown() || !may('write', instance.service) || Boolean(instance.maintenance.host),
@@ -365,8 +370,11 @@ function maintenanceSwitch(view, instance) {
 }
 
 function maintenanceForm(view, summary, instance) {
+  const isPending = view.actions.get(instance.id)?.isPending;
   function close() {
-    view.form = view.failure = null;
+    if (view.actions.get(instance.id)?.isPending) return; // A write can't be taken back.
+    view.form = null;
+    view.actions.delete(instance.id);
     redrawAndFocus(`[aria-label="Maintenance for ${CSS.escape(instance.id)}"]`);
   }
   async function onsubmit(event) {
@@ -378,9 +386,9 @@ function maintenanceForm(view, summary, instance) {
   }
   return h('form', {key: instance.id, onsubmit, onkeydown},
     h('label', {for: 'reason'}, `Reason for putting ${instance.id} into maintenance`),
-    h('input', {id: 'reason', placeholder: 'kernel update, back by 04:00', maxlength: 200, 'aria-describedby': 'effect'}),
-    h('button', {class: 'button main'}, 'Start maintenance'),
-    button('Cancel', close, {class: 'button'}),
+    h('input', {id: 'reason', placeholder: 'kernel update, back by 04:00', 'aria-describedby': 'effect'}),
+    h('button', {class: 'button main'}, isPending ? 'Starting maintenance…' : 'Start maintenance'),
+    button('Cancel', close, {class: 'button', disabled: isPending}),
     h('p', {id: 'effect'}, effectOfMaintenance(summary, instance), ' The process itself is not stopped.'));
 }
 

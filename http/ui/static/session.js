@@ -35,6 +35,7 @@ function showForm(failure, onSuccess) {
     const token = $('#token').value.trim();
     if (!/^[!-~]+$/.test(token)) return showForm('Enter only the token. It starts with muster_ and contains no spaces.', onSuccess);
     patch($('#failure')); // Screen readers announce the same error again only after a change.
+    patch($('.sign-in .main'), 'Signing in…');
     try {
       const me = await read('me', token);
       storeToken(token);
@@ -53,7 +54,7 @@ function showForm(failure, onSuccess) {
       h('button', {class: 'button main'}, 'Sign in'),
       h('p', {id: 'failure', class: 'error', role: 'alert'}, failure)),
     h('p', {class: 'count'}, 'The token is stored until you sign out or close this tab. An operator can create a token with:'),
-    h('pre', {class: 'command'}, `muster token create NAME --read '*'`))));
+    h('pre', {class: 'command'}, `muster token create NAME --read '*' --tls-dir OPERATOR_DIR`))));
   $('#token').focus();
   $('#token').select();
 }
@@ -83,6 +84,9 @@ export const account = () => user()?.identity && [
   storedToken() && button('Sign out', signOut, {class: 'quiet', id: 'sign-out'}),
 ];
 
-/** Returns a curl command for a path of the API. It takes the token from the shell, and keeps it out of the process list. */
-export const curl = (path, flags = '') =>
-  `${user()?.identity ? 'echo "Authorization: Bearer $MUSTER_TOKEN" | curl -H @-' : 'curl'} ${flags}${shellWord(url(path))}`;
+// curl ignores an empty CURL_CA_BUNDLE, so the command also works with a certificate from a public CA.
+const SECURE_CURL =
+  'echo "Authorization: Bearer ${MUSTER_TOKEN:-$(cat "$MUSTER_TOKEN_FILE")}" | CURL_CA_BUNDLE="$MUSTER_CA_FILE" curl -H @-';
+
+/** Returns a curl command for a path of the API. It uses the variables of the CLI, and keeps the token out of the process list. */
+export const curl = (path, flags = '') => `${user()?.identity ? SECURE_CURL : 'curl'} ${flags}${shellWord(url(path))}`;

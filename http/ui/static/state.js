@@ -6,6 +6,7 @@ import {MINUTE, SECOND, duration, parseDuration} from './format.js';
 
 const MAX_TRANSITIONS = 5000; // in a history
 const MAX_LIVE_AGE = 5 * SECOND; // of data that counts as live
+const RESUME_DELAY = 2 * SECOND; // for which the watch may be behind its node
 export const OUTPUT_INTERVAL = 10 * SECOND; // between two calls of refreshOutputs
 
 export const state = {
@@ -14,6 +15,7 @@ export const state = {
   watching: false,
   watchError: null,
   node: null, // name of the node that serves the watch. Behind a load balancer, other requests reach other nodes.
+  cluster: null, // id of that node's cluster
   index: 0, // of the last event
   confirmedAt: 0, // when the services were last known to be up to date
 };
@@ -52,7 +54,7 @@ const me = {due: 0};
 // The age of the services is that of the node that sends them.
 function pollSelf() {
   const query = state.watching && state.node ? '?node=' + encodeURIComponent(state.node) : '';
-  if (performance.now() >= self.due) refresh(self, 'cluster/self' + query, SECOND / 2, noteAge);
+  if (performance.now() >= self.due) refresh(self, 'cluster/self' + query, SECOND / 2, noteProgress);
   return self;
 }
 
@@ -73,14 +75,34 @@ export const isSignedOut = () => me.error?.status === 401;
 
 // Freshness
 
-function noteAge(node) {
-  if (state.watching) state.confirmedAt = Math.max(0, now() - parseDuration(node.age));
+// A watch is silent if a proxy has stopped forwarding it, but also after a write that changes nothing for watchers, such as a new
+// token. So if the node is ahead of the watch, the page resumes the watch on a new connection, which responds at once in either case.
+const connection = {
+  end: new AbortController(),
+  index: 0, // up to which the watch has sent all changes
+  awaited: null, // {index, seenAt, confirmedAt} of a state of the node that the watch has yet to reach
+};
+
+const watchLag = () => connection.awaited?.index > connection.index ? performance.now() - connection.awaited.seenAt : 0;
+
+function noteProgress({applied_index: index, age}) {
+  if (!state.watching) return;
+  const awaited = connection.awaited ??= {index, seenAt: performance.now(), confirmedAt: Math.max(0, now() - parseDuration(age))};
+  if (awaited.index <= connection.index) {
+    state.confirmedAt = awaited.confirmedAt;
+    connection.awaited = null;
+  } else if (watchLag() >= RESUME_DELAY && !awaited.hasResumed) {
+    awaited.hasResumed = true;
+    connection.end.abort();
+  }
 }
+
+export const isWatchStalled = () => watchLag() >= MAX_LIVE_AGE;
 
 export const hasNoLeader = () => Boolean(pollCluster().data && !pollCluster().data.leader);
 
 export const isStale = () =>
-  Boolean(state.watchError) || nodeIsDown() || hasNoLeader() || parseDuration(thisNode()?.age) >= MAX_LIVE_AGE;
+  Boolean(state.watchError) || isWatchStalled() || nodeIsDown() || hasNoLeader() || parseDuration(thisNode()?.age) >= MAX_LIVE_AGE;
 
 /** While the watch connects, for example after the tab was hidden, the data is neither live nor known to be stale. */
 export const isLive = () => state.watching && !isStale();
@@ -225,13 +247,9 @@ export async function watchServices(signal) {
   while (!signal.aborted) {
     let failure = new Error('the node closed the watch');
     state.watching = false;
+    connection.awaited = null;
     try {
-      for await (const {events, node} of watch('all=true&transitions=true', signal)) {
-        events.forEach(apply);
-        Object.assign(state, {watching: true, watchError: null, node, index: events.at(-1).id});
-        if (!state.confirmedAt && thisNode()) noteAge(thisNode());
-        redraw();
-      }
+      do await follow(signal); while (connection.end.signal.aborted);
     } catch (error) {
       failure = error;
     }
@@ -239,6 +257,26 @@ export async function watchServices(signal) {
     Object.assign(state, {watching: false, watchError: failure});
     redraw();
     await new Promise(resolve => setTimeout(resolve, SECOND * (0.5 + Math.random())));
+  }
+}
+
+// Applies the events of one connection, until the node or noteProgress ends it.
+async function follow(signal) {
+  const end = connection.end = new AbortController();
+  const indexAtStart = connection.awaited?.index ?? 0; // The node also counts log entries that do not reach its state.
+  const position = state.watching ? `&index=${state.index}&cluster=${state.cluster}` : '';
+  try {
+    for await (const {events, headers} of watch('all=true&transitions=true' + position, AbortSignal.any([signal, end.signal]))) {
+      Object.assign(state, {
+        watching: true, watchError: null, node: headers.get('Muster-Node'), cluster: headers.get('Muster-Cluster'), index: events.at(-1).id,
+      });
+      events.forEach(apply);
+      connection.index = Math.max(state.index, indexAtStart);
+      if (!state.confirmedAt && thisNode()) noteProgress(thisNode());
+      redraw();
+    }
+  } catch (error) {
+    if (signal.aborted || !end.signal.aborted) throw error;
   }
 }
 
