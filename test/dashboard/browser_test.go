@@ -24,9 +24,34 @@ import (
 
 const timeout = time.Minute
 
+// browserHome is the home directory of all browsers. Chromium finds the trusted CAs in it.
+var browserHome string
+
 func TestMain(m *testing.M) {
-	if !subprocess.RunRole(map[string]subprocess.Role{fakeservice.Role: fakeservice.Run}) {
-		testcluster.RunTests(m)
+	if subprocess.RunRole(map[string]subprocess.Role{fakeservice.Role: fakeservice.Run}) {
+		return
+	}
+	var err error
+	if browserHome, err = os.MkdirTemp("", "muster-browser"); err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(browserHome)
+	if err := os.MkdirAll(certificateDatabase(), 0o700); err != nil {
+		panic(err)
+	}
+	testcluster.RunTests(m)
+}
+
+func certificateDatabase() string { return filepath.Join(browserHome, ".pki", "nssdb") }
+
+// trustCA imports the CA of a cluster into the browsers, as a user does. They verify all certificates.
+func trustCA(t testing.TB, file string) {
+	t.Helper()
+	testutil.RequireTools(t, "certutil")
+	certutil := exec.CommandContext(t.Context(), "certutil", "-A", "-d", "sql:"+certificateDatabase(),
+		"-n", file, "-t", "C,,", "-i", file)
+	if output, err := certutil.CombinedOutput(); err != nil {
+		t.Fatalf("certutil: %v: %s", err, output)
 	}
 }
 
@@ -34,6 +59,8 @@ func TestMain(m *testing.M) {
 type browser struct {
 	t   testing.TB
 	ctx context.Context //nolint:containedctx // chromedp identifies the tab by it
+
+	nginx map[string]string // base URLs, by the origin behind them
 }
 
 func findChromium(t testing.TB) string {
@@ -59,7 +86,7 @@ func newBrowser(t testing.TB) *browser {
 		chromedp.Flag("no-sandbox", os.Geteuid() == 0),
 		chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("host-resolver-rules", "MAP remote.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.*"),
-		chromedp.Flag("ignore-certificate-errors", true), // Each secure node has its own CA.
+		chromedp.Env("HOME="+browserHome),
 	)...)
 	ctx, closeTab := chromedp.NewContext(ctx)
 	messages := chromedp.Console(ctx)
@@ -77,7 +104,7 @@ func newBrowser(t testing.TB) *browser {
 		stop()
 		console.Wait()
 	})
-	b := &browser{t, ctx}
+	b := &browser{t, ctx, map[string]string{}}
 	b.resize(desktop)
 	return b
 }
@@ -100,7 +127,7 @@ func eval[T any](b *browser, format string, args ...any) T {
 }
 
 // open loads the dashboard of the node with a base URL.
-func (b *browser) open(node string) { b.t.Helper(); run(b, chromedp.Navigate(node)) }
+func (b *browser) open(node string) { b.t.Helper(); run(b, chromedp.Navigate(b.throughNginx(node))) }
 
 // show changes the view without a reload.
 func (b *browser) show(view string) { b.t.Helper(); eval[string](b, "location.hash = %q", "#/"+view) }
@@ -139,6 +166,34 @@ func (b *browser) await(selector, pattern string) {
 	})
 }
 
+// recording has each text that a selector has had, however briefly.
+type recording struct {
+	b        *browser
+	selector string
+}
+
+func (b *browser) record(selector string) recording {
+	b.t.Helper()
+	eval[bool](b, `{
+		const texts = (window.recordings ??= {})[%[1]q] = new Set();
+		const note = () => texts.add([...document.querySelectorAll(%[1]q)].map(e => e.textContent).join(' ').trim());
+		new MutationObserver(note).observe(document, {subtree: true, childList: true, characterData: true});
+		note();
+	} true`, selector)
+	return recording{b, selector}
+}
+
+// expectOnly fails the test unless all texts so far match a regular expression.
+func (r recording) expectOnly(pattern string) {
+	r.b.t.Helper()
+	want := regexp.MustCompile(pattern)
+	for _, text := range eval[[]string](r.b, "[...recordings[%q]]", r.selector) {
+		if !want.MatchString(text) {
+			r.b.t.Errorf("%s was %q, want only %q", r.selector, text, pattern)
+		}
+	}
+}
+
 // awaitOnScreen waits until a selector matches elements, and all can be seen without scrolling.
 func (b *browser) awaitOnScreen(selector string) {
 	b.t.Helper()
@@ -157,7 +212,10 @@ func (b *browser) awaitOnScreen(selector string) {
 
 type screen struct{ width, height int64 }
 
-var desktop, phone = screen{1440, 900}, screen{390, 844}
+var (
+	desktop, laptop   = screen{1440, 900}, screen{1280, 800}
+	phone, smallPhone = screen{390, 844}, screen{320, 568}
+)
 
 func (b *browser) resize(s screen) { b.t.Helper(); run(b, chromedp.EmulateViewport(s.width, s.height)) }
 
@@ -182,10 +240,23 @@ func (b *browser) inspect(name string) {
 		document.body.innerText.match(/.*(undefined|NaN|Invalid Date|\[object).*/)?.[0],
 		...[...document.querySelectorAll('a, button, input')]
 			.filter(e => !e.textContent && !e.ariaLabel && !e.labels?.length).map(e => 'no label: ' + e.outerHTML),
+		...[...document.querySelectorAll('.plots text')].flatMap((a, n, all) => all.slice(0, n).filter(b => {
+			const [r, s] = [a, b].map(e => e.getBoundingClientRect());
+			return r.left < s.right && s.left < r.right && Math.abs(r.top - s.top) < 8;
+		}).map(b => 'labels overlap: ' + a.textContent + ', ' + b.textContent)),
+		...[...document.querySelectorAll('main *')].flatMap(e => [...e.childNodes]).flatMap(node =>
+			[...node.data?.matchAll(/(?<!\S)(\w{1,15}-)*\w{1,15}(?!\S)/g) ?? []].filter(({0: name, index}) => {
+				const range = new Range();
+				range.setStart(node, index);
+				range.setEnd(node, index + name.length);
+				const lines = new Set([...range.getClientRects()].map(r => r.top)).size;
+				return lines > name.split('-').length;
+			}).map(([name]) => 'a word is broken: ' + name)),
 	].filter(Boolean)`
+	const afterDrawing = "new Promise(requestAnimationFrame).then(() => %s)"
 	for _, width := range []int64{320, 641, 821, 1181} { // the narrowest of each layout in style.css
 		b.resize(screen{width, desktop.height})
-		for _, problem := range eval[[]string](b, problems) {
+		for _, problem := range eval[[]string](b, afterDrawing, problems) {
 			b.t.Errorf("%s at %d px: %s", name, width, problem)
 		}
 	}
@@ -193,12 +264,13 @@ func (b *browser) inspect(name string) {
 		suffix, scheme string
 		screen         screen
 	}{
+		{"-small-phone", "light", smallPhone}, {"-laptop", "light", laptop},
 		{"-phone-light", "light", phone}, {"-phone-dark", "dark", phone},
 		{"-dark", "dark", desktop}, {"-light", "light", desktop},
 	} {
 		b.resize(variant.screen)
 		b.setColorScheme(variant.scheme)
-		for _, problem := range eval[[]string](b, problems) {
+		for _, problem := range eval[[]string](b, afterDrawing, problems) {
 			b.t.Errorf("%s%s: %s", name, variant.suffix, problem)
 		}
 		if dir := os.Getenv("MUSTER_SCREENSHOTS"); dir != "" {

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
+
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/test/testcluster"
 )
@@ -44,7 +46,7 @@ func TestShopOfTheDemoShowsANewVersion(t *testing.T) {
 		_, err := testcluster.Get(t.Context(), shop)
 		return err
 	})
-	b.open(shop)
+	run(b, chromedp.Navigate(shop))
 	b.await("li", `2\.3\.1`)
 	press("g")
 	b.await("li", `2\.5\.0`)

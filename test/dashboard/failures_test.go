@@ -116,3 +116,23 @@ func TestVersionIsBlamedOnlyIfAnotherWorksMeanwhile(t *testing.T) {
 	b.show("services/payments")
 	b.await("h1", "^payments 50% of calls failing$")
 }
+
+func TestOnlyAllCallsAreAHundredPercent(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	for service, failed := range map[string]uint64{"ledger": 400, "payments": 999_600} {
+		register(t, node, instances(service, 1)...)
+		reportCalls(t, node, api.CallReport{
+			From: "web", To: service, Period: registry.Duration(time.Minute), Count: 1_000_000, Failed: failed,
+			Tries: []api.TryReport{
+				{Result: api.ResultSuccess, Count: 1_000_000 - failed}, {Result: api.ResultServerError, Count: failed},
+			},
+		})
+	}
+	b.open(node)
+	b.await(".services", `payments .* >99\.9% .* ledger .* <0\.1% `)
+	b.show("services/ledger")
+	b.await("[aria-label=Result] td:last-child", `^>99\.9% <0\.1%$`)
+	b.show("calls/web")
+	b.await("h1", `payments \(>99\.9%\)`)
+}

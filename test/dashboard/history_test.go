@@ -5,11 +5,7 @@ package dashboard
 import (
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"net/http"
-	"net/http/httptest"
-	"net/http/httputil"
-	"net/url"
 	"regexp"
 	"slices"
 	"sync/atomic"
@@ -37,27 +33,13 @@ func startInventedPast(t *testing.T, history *api.HistoryEventList) *inventedPas
 		register(t, node, instances(name, 3)...)
 		reportSteadyCalls(t, node, "web", name, 5*time.Minute, 20, 0)
 	}
-	target, err := url.Parse(node)
-	if err != nil {
-		t.Fatal(err)
-	}
-	proxy := httputil.NewSingleHostReverseProxy(target)
-	proxy.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	past := &inventedPast{}
 	past.history.Store(history)
-	mux := http.NewServeMux()
-	mux.Handle("/", proxy)
-	mux.HandleFunc("/v1/history", past.serveHistory)
-	server := httptest.NewServer(mux)
-	t.Cleanup(func() {
-		_ = server.Config.Close() // ends the watch
-		server.Close()
-	})
-	past.url = server.URL
+	past.url = intercept(t, node, "/v1/history", past.serveHistory)
 	return past
 }
 
-func (p *inventedPast) serveHistory(w http.ResponseWriter, r *http.Request) {
+func (p *inventedPast) serveHistory(w http.ResponseWriter, r *http.Request, _ http.Handler) {
 	p.requests.Add(1)
 	history := p.history.Load()
 	since, err := time.ParseDuration(r.FormValue("since"))
@@ -121,10 +103,15 @@ func badNightAndBusyMorning() *api.HistoryEventList {
 // point clicks with the mouse, so it misses an element that another one covers.
 func (b *browser) point(selector string) {
 	b.t.Helper()
+	run(b, chromedp.MouseClickXY(b.middleOf(selector)))
+}
+
+func (b *browser) middleOf(selector string) (x, y float64) {
+	b.t.Helper()
 	b.awaitOnScreen(selector)
 	const middle = `(r => [r.x + r.width / 2, r.y + r.height / 2])(document.querySelector(%q).getClientRects()[0])`
 	at := eval[[]float64](b, middle, selector)
-	run(b, chromedp.MouseClickXY(at[0], at[1]))
+	return at[0], at[1]
 }
 
 // openEvent clicks the latest sentence of the history that contains a text.

@@ -9,6 +9,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/musterhq/muster/registry"
 )
 
 func TestPageOfAServiceHasAnOrderAndRepeatsNothing(t *testing.T) {
@@ -93,4 +97,96 @@ func TestTallMapBeginsAtTheFailingServiceOnAPhone(t *testing.T) {
 		b.open(node + "/ui/#/calls")
 		b.awaitOnScreen(fmt.Sprintf(".map [data-name=%q]", failing))
 	}
+}
+
+func TestSimilarNamesAreShownInFull(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	for _, name := range []string{"notification-email", "notification-push", "notification-webhooks"} {
+		register(t, node, instances(name, 24)...)
+	}
+	register(t, node, instances("recommendations", 2)...)
+	report(t, node, "notification-email", "n1", registry.Unhealthy, "")
+	reportPairs(t, node, `recommendations notification-email:50:5 notification-push:20
+		notification-email notification-push:5
+		storefront recommendations:80`)
+	b.open(node)
+	check := func(view, name, ready string) {
+		t.Helper()
+		b.show(view)
+		b.await(ready, "notification-")
+		b.inspect("names-" + name)
+		for _, size := range []screen{laptop, smallPhone} {
+			b.resize(size)
+			const cut = `new Promise(requestAnimationFrame).then(() => [...document.querySelectorAll('main *')]
+				.filter(e => e.textContent.includes('notification-') && e.scrollWidth > e.clientWidth)
+				.filter(e => getComputedStyle(e).textOverflow === 'ellipsis').map(e => e.textContent))`
+			if texts := eval[[]string](b, cut); len(texts) > 0 {
+				t.Errorf("%s at %d px cuts %q", name, size.width, texts)
+			}
+		}
+	}
+	check("services", "plots", ".with-plots")
+	check("services/notification-email", "service", "h1")
+	check("calls", "map", ".map")
+	check("calls/recommendations", "calls", ".graph")
+	for n := range 30 {
+		register(t, node, instances(fmt.Sprint("service-", n), 1)...)
+		if n == 10 {
+			check("services", "compact", ".compact")
+		}
+	}
+	check("services", "list", ".services:not(.with-plots)")
+}
+
+func TestLabelsOfDefaultIDsDoNotOverlap(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	node := startNode(t)
+	payments := instances("payments", 3)
+	for n := range payments {
+		payments[n].ID = "" // becomes the address and the port
+	}
+	register(t, node, payments...)
+	reportSteadyCalls(t, node, "web", "payments", 5*time.Second, 20, 0)
+	for _, i := range payments[:2] {
+		time.Sleep(10 * time.Second) // A plot has one label for each step.
+		send(t, http.MethodDelete, instanceURL(node, "payments", i.Address+":8443"), "")
+	}
+	reportSteadyCalls(t, node, "web", "payments", 5*time.Second, 20, 0)
+	b.open(node + "/ui/#/services/payments")
+	b.await(".changes:has(text) > svg:nth-child(3)", "")
+	b.inspect("plots-labels")
+}
+
+func TestSmallPhoneHasALegendAndNeedsNoMouse(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	register(t, node, instances("payments", 2)...)
+	reportSteadyCalls(t, node, "web", "payments", time.Minute, 20, 0)
+	b.resize(smallPhone)
+	b.open(node + "/ui/#/services/payments")
+	b.await(".plots > p", "tap")
+	eval[bool](b, "scrollTo(0, document.body.scrollHeight), true")
+	b.point("#show-legend")
+	b.awaitOnScreen("dialog[open]")
+	b.await("dialog .legend", "Unhealthy")
+}
+
+func TestPointerDoesNotFreezeWhatTheTableSays(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	for _, name := range []string{"ledger", "payments", "web"} {
+		register(t, node, instances(name, 1)...)
+	}
+	b.open(node)
+	x, y := b.middleOf(`[data-step$="ledger"]`)
+	run(b, chromedp.MouseEvent("mouseMoved", x, y))
+	b.await(".services tbody:hover", "")
+
+	const rows = ".services .group, .services [data-step]"
+	report(t, node, "web", "w1", registry.Unhealthy, "")
+	b.await(rows, `^Down 1 web \w+ 2 ledger payments$`)
+	send(t, http.MethodDelete, instanceURL(node, "payments", "p1"), "")
+	b.await(rows, `^Down 1 web \w+ 1 ledger$`)
 }

@@ -183,3 +183,19 @@ func TestScreenshotsOfTheMap(t *testing.T) {
 		b.inspect(fmt.Sprint("map-", len(names)))
 	}
 }
+
+func TestSearchOfTheCallsPage(t *testing.T) {
+	b := newBrowser(t)
+	node := startNode(t)
+	register(t, node, instances("idle", 1)...)
+	reportPairs(t, node, smallShop)
+	b.open(node + "/ui/#/calls")
+	for text, want := range map[string]string{"Payments": "payments", " LEDG ": "ledger", "idle": "idle"} {
+		b.focus("#search")
+		b.press(text + kb.Enter)
+		b.await(".focus h2", "^"+want+"$")
+	}
+	b.focus("#search")
+	b.press("nothing" + kb.Enter)
+	b.await(".tools [role=status]", `^No matching services\.$`)
+}

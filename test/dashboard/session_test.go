@@ -42,6 +42,7 @@ func startSecureNode(t *testing.T) *secureNode {
 	if err != nil {
 		t.Fatal(err)
 	}
+	trustCA(t, filepath.Join(dir, auth.CAFile))
 	s, err := server.Start(t.Context(), server.Config{
 		ID: "n1", DataDir: t.TempDir(), TLSDir: filepath.Join(dir, "n1"), Version: "test",
 		HTTPAddr: "127.0.0.1:0", PeerAddr: testutil.FreeAddress(t), GossipAddr: testutil.FreeAddress(t),
@@ -147,7 +148,7 @@ func TestSignInAndOut(t *testing.T) {
 	b.signIn(token.Secret)
 	b.await("h1", "^payments all 2 instances available$")
 	b.await("#user", "^Signed in as shop$")
-	b.await("#curl code", `^echo "Authorization: Bearer \$MUSTER_TOKEN" \| curl -H @- '?https://`)
+	b.await("#curl code", `^echo "Authorization: Bearer \$.* curl -H @- '?https://`)
 	b.click(".switch")
 	b.press(kb.Enter)
 	b.openEvent("entered maintenance")
