@@ -23,17 +23,17 @@ const paintTimer = `
 		requestAnimationFrame(() => resolve(performance.now()));
 	}).observe(document, {subtree: true, childList: true, characterData: true}));
 
-	const firstPaint = painted('All 2,000 services');
+	const firstPaint = painted('All 5,000 services');
 
 	async function update(status, heading) {
 		const [start, end] = [performance.now(), painted(heading)];
 		const headers = {'Content-Type': 'application/json'};
-		await fetch('/v1/services/service-7/instances/s1/health',
+		await fetch('../v1/services/service-7/instances/s1/health',
 			{method: 'PUT', headers, body: JSON.stringify({status})});
 		return await end - start;
 	}`
 
-// BenchmarkOverview measures the page with 2,000 called services and 10,000 instances. The first paint lasts from the
+// BenchmarkOverview measures the page with 5,000 called services and 25,000 instances. The first paint lasts from the
 // start of the navigation until the services are on the screen. An update lasts from sending a write until it is on the
 // screen.
 func BenchmarkOverview(b *testing.B) {
@@ -41,7 +41,7 @@ func BenchmarkOverview(b *testing.B) {
 	node := startCluster(b).Nodes[0].HTTP
 	var all []registry.Instance
 	var reports []api.CallReport
-	for n := range 2000 {
+	for n := range 5000 {
 		reports = append(reports, api.CallReport{
 			From: "web", To: fmt.Sprint("service-", n), Period: registry.Duration(time.Minute), Count: 60,
 		})
@@ -62,8 +62,8 @@ func BenchmarkOverview(b *testing.B) {
 		tab.await(".feed li", "")
 		for range 5 {
 			updates = append(updates,
-				eval[float64](tab, "update('unhealthy', 'lost instances')"),
-				eval[float64](tab, "update('healthy', 'All 2,000 services')"))
+				eval[float64](tab, "update('unhealthy', 'degraded')"),
+				eval[float64](tab, "update('healthy', 'All 5,000 services')"))
 		}
 	}
 	for name, times := range map[string][]float64{"first-paint": paints, "update": updates} {
@@ -71,5 +71,5 @@ func BenchmarkOverview(b *testing.B) {
 		b.ReportMetric(times[len(times)/2], name+"-median-ms")
 		b.ReportMetric(times[len(times)-1], name+"-max-ms")
 	}
-	tab.inspect("state-2000-services")
+	tab.inspect("state-5000-services")
 }

@@ -47,8 +47,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	b.inspect("state-node-down")
 	b.show("services")
 	b.await("#notice", `^n3 is not responding\. The cluster is available`)
-	b.await(".caution", "^Call reports from n3 are missing")
-	b.await("h1", "^All 48 services are registered")
+	b.await("h1", "^All 48 services are working") // The reports of a node that is down are not awaited.
 
 	n1.Kill()
 	b.await("#notice", `^The cluster has had no leader since .* \(\d+ s ago\).* n1 and n3 are not responding`)
@@ -72,7 +71,7 @@ func TestFailuresOfNodesAreShown(t *testing.T) {
 	c.AwaitReady()
 	register(t, n1.HTTP, instances("latecomer", 1)...)
 	n2.Start()
-	b.await(".healthy-list", "latecomer")
+	b.await(".plain-list", "latecomer")
 	b.await(".feed", `latecomer 2\.8\.0: l1 started`)
 	b.await("#fresh", "^Live from n2$")
 }
@@ -84,13 +83,13 @@ func TestNodeThatIsCutOffFromTheLeader(t *testing.T) {
 	follower := (leader + 1) % 3
 	register(t, c.URL(leader), instances("payments", 3)...)
 	b.open(c.URL(follower))
-	b.await("h1", "^payments is healthy")
+	b.await("h1", "^payments is working")
 	b.await("#fresh", "^Live")
 
 	c.Network.Isolate(c.Nodes[follower].PeerAddr(), c.Nodes[leader].PeerAddr())
 	register(t, c.URL(leader), instances("web", 3)...)
 	b.await("#notice", `has stopped sending updates\. Showing data as of .*Open on n\d Open on n\d$`)
-	b.await("h1", "^payments was ")
+	b.await("h1, .lead", `^The condition of payments is unknown\. .* last known condition: working`)
 	b.inspect("state-stale")
 
 	c.Restart(follower)
@@ -99,7 +98,7 @@ func TestNodeThatIsCutOffFromTheLeader(t *testing.T) {
 	b.inspect("state-not-ready")
 
 	c.Network.Heal()
-	b.await("h1", "^All 2 services are healthy")
+	b.await("h1", "^All 2 services are working")
 }
 
 func TestNodeWithoutClusterSaysWhy(t *testing.T) {

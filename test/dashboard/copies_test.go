@@ -50,15 +50,16 @@ func TestFailoverShowsItsSiteAndItsBeginning(t *testing.T) {
 	onlyThere.ID = web[1].ID
 	onlyThere.Metadata = web[1].Metadata
 	register(t, node, web[1], onlyThere)
-	servedFrom := "served from west since " + since.Format("15:04")
+	clock := since.Format("15:04")
 
 	b.open(node)
-	b.await("h1", `^web is served from another site\.`)
-	b.await(".remote .why", "^"+servedFrom)
+	b.await("h1", `^web is degraded\.$`)
+	b.await(".lead", `^Check web first: served from west.* \(since `+clock)
+	b.await(".working .why", "^served from west$")
 	b.await(".event.k-failover", "web failed over and is served from west")
 	b.inspect("failover")
 	b.show("services/web")
-	b.await(".lead", "^This service has been "+servedFrom)
+	b.await(".lead", "^Degraded since "+clock+".* served from west")
 	b.inspect("failover-service")
 
 	report(t, node, "web", web[0].ID, registry.Healthy, "")

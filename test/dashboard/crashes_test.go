@@ -26,7 +26,7 @@ func TestCrashLoopAtStartupIsOneEvent(t *testing.T) {
 
 	// The first steps would hide the crash.
 	failToStart(t, node, "p9")
-	b.await("h1", `^No services are currently registered\.$`)
+	b.await("h1", `^payments is down\.$`)
 	b.await(".event.k-crash", `^\d\d:\d\d payments 2\.9\.0: p9 crashed at startup with status 3$`)
 	b.inspect("crash-first-start")
 
@@ -48,7 +48,7 @@ func TestCrashLoopAtStartupIsOneEvent(t *testing.T) {
 	b.await(".services .available", "^2 of 2$")
 	b.inspect("crash-overview")
 	b.show("services/payments")
-	b.await("h1", "^payments all 2 instances available$")
+	b.await("h1", "^payments is working, all 2 instances available$")
 	b.await(".k-crash summary", "2 instances crashed at startup")
 	b.await(".instances [data-step]", "^p1 p2$")
 	b.await(".instances:has(.r-healthy):not(:has(.r-crash-loop))", "")

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -52,6 +53,33 @@ func TestShopOfTheDemoShowsANewVersion(t *testing.T) {
 	b.await("li", `2\.5\.0`)
 }
 
+func TestBadVersionOfTheDemoIsBlamedThroughout(t *testing.T) {
+	b := newBrowser(t)
+	port, press := startDemo(t)
+	node := fmt.Sprint("http://127.0.0.1:", port)
+	testutil.Eventually(t, timeout, func() error {
+		_, err := testcluster.Instances(t.Context(), node, "payments")
+		return err
+	})
+	b.open(node)
+	b.await("h1", "^All 8 services are working")
+	b.await(".measure", `\d/s`)
+	leads := b.record("h1 + .lead")
+	press("b")
+	b.await(".lead", "^Check payments first")
+	leads.expectOnly(`^(Check payments first|\d+ instances available|The next call reports will show)`)
+	leads = b.record("h1 + .lead")
+	b.await(".rollout-badge", "rolled back")
+	testutil.Eventually(t, 2*timeout, func() error { // The failures leave the window after a minute.
+		time.Sleep(time.Second)
+		if headline := eval[string](b, "document.querySelector('h1').innerText"); !strings.HasPrefix(headline, "All 8") {
+			return fmt.Errorf("the headline is %q, want all services to work again", headline)
+		}
+		return nil
+	})
+	leads.expectOnly(`^(Check payments first|\d+ instances available)`)
+}
+
 // TestScreenshotsOfTheDemo runs muster demo until the plots are full, which takes five minutes, and pauses an instance.
 func TestScreenshotsOfTheDemo(t *testing.T) {
 	if os.Getenv("MUSTER_SCREENSHOTS") == "" {
@@ -65,11 +93,11 @@ func TestScreenshotsOfTheDemo(t *testing.T) {
 		return err
 	})
 	b.open(node)
-	b.await("h1", "^All 8 services are healthy")
+	b.await("h1", "^All 8 services are working")
 	// No screenshot is taken before the pause, because its CPU time would show in the latency.
 	time.Sleep(4 * time.Minute)
 	press("p")
-	b.await(".partly", "^payments canary stable 5 of 6")
+	b.await(".degraded", "^payments canary stable 5 of 6")
 	time.Sleep(40 * time.Second)
 	b.inspect("demo-overview-paused")
 	b.show("services/payments")
@@ -78,6 +106,6 @@ func TestScreenshotsOfTheDemo(t *testing.T) {
 
 	press("r")
 	b.show("services")
-	b.await("h1", "^All 8 services are healthy")
+	b.await("h1", "^All 8 services are working")
 	b.inspect("demo-overview")
 }

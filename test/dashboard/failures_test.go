@@ -43,16 +43,16 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 		Instances: []api.InstanceFailures{{ID: "o1", FailedTries: 81, Cause: "status 502"}},
 	})
 	b.open(node)
-	b.await("h1, title", `^Calls to payments are failing\. · Muster Calls to payments are failing\.$`)
-	b.await(".tabs", "Down 0 Failing calls 1 Degraded 0 In maintenance 0 Healthy 3$")
+	b.await("h1, title", `^payments is degraded\. · Muster payments is degraded\.$`)
+	b.await(".tabs", "Down 0 Degraded 1 Unknown 0 In maintenance 0 Working 3$")
 	b.await(".services .failing", "^payments canary pci 4 of 4 .* 10% of calls failing; p4 is failing with status 500$")
-	b.await(".caution", `^Failed tries in the last 60 s: o1 of orders \(status 502\)\.$`)
+	b.await(".caution", `^Recently failed tries: o1 of orders \(status 502\)\.$`)
 	// The points fill the plot from 0 to 100%.
 	b.await(`.failing .values[d^="M0 "][d$="H100"]`, "")
 	b.inspect("failing-overview")
 
 	b.click(".failing a")
-	b.await("h1", "^payments 10% of calls failing$")
+	b.await("h1, .lead", "^payments is degraded, all 4 instances available Degraded: 10% of calls failing")
 	b.await(".tries h2", `10% were retries\.$`)
 	b.await("[aria-label=Result] td:last-child, [aria-label=Result] tbody th",
 		"^success 79% status 5xx 18% status 4xx 2% timeout 1%$")
@@ -77,44 +77,14 @@ func TestServiceWhoseCallsFailIsNotHealthy(t *testing.T) {
 	})
 	b.show("services/ledger")
 	b.await(".tries", "<img/src=x>W+ .* l1: <img/src=x>W+")
-	b.await(".lead", `^l1 is failing with <img.* Overall, 0% of calls are failing after retries\.$`)
+	b.await(".lead", `^Degraded: l1 is failing with <img`)
 	b.await(".tags", `\+17$`)
 	b.inspect("state-long-cause")
 	b.show("services/search")
-	b.await("main", "^search 100% of calls failing Nothing is registered .* no instance available")
+	b.await("main", "^search is down, no instances Down: 100% of calls failing; no instances .* no instance available")
 	b.show("services")
-	b.await("h1", `^search is down\. Calls to payments are failing\. An instance of ledger is failing\.$`)
+	b.await("h1", `^search is down\. ledger and payments are degraded\.$`)
 	b.inspect("state-all-failures")
-}
-
-// After a release, the successes of the old version can be from before a shared database has failed.
-func TestVersionIsBlamedOnlyIfAnotherWorksMeanwhile(t *testing.T) {
-	t.Parallel()
-	b := newBrowser(t)
-	node := startNode(t)
-	for service, successesMeanwhile := range map[string]uint64{"payments": 0, "orders": 5000} {
-		all := instances(service, 3)
-		calls := api.CallReport{
-			From: "web", To: service, Period: registry.Duration(3 * time.Minute), Count: 10_000, Failed: 5000,
-			Tries: []api.TryReport{
-				{Version: "2.8.0", Result: api.ResultSuccess, Count: 5000},
-				{Version: "2.9.0", Result: api.ResultServerError, Count: 5000},
-			},
-		}
-		for _, i := range all[1:] {
-			i.Metadata["version"] = "2.9.0"
-			calls.Instances = append(calls.Instances, api.InstanceFailures{
-				ID: i.ID, FailedTries: 2500, Cause: "status 500", Failing: true,
-				SuccessesElsewhere: successesMeanwhile, SuccessesAtOtherVersions: successesMeanwhile,
-			})
-		}
-		register(t, node, all...)
-		reportCalls(t, node, calls)
-	}
-	b.open(node + "/ui/#/services/orders")
-	b.await("h1", `^orders version 2\.9\.0 failing$`)
-	b.show("services/payments")
-	b.await("h1", "^payments 50% of calls failing$")
 }
 
 func TestOnlyAllCallsAreAHundredPercent(t *testing.T) {

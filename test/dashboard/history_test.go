@@ -125,7 +125,7 @@ func TestBusyMorningDoesNotHideAnIncident(t *testing.T) {
 	b := newBrowser(t)
 	b.open(startInventedPast(t, badNightAndBusyMorning()).url)
 	const summary = `^Since yesterday: 1 incident, 1 crash, 1 rollback and 20 releases\.$`
-	b.await("h1", "^All 4 services are healthy")
+	b.await("h1", "^All 4 services are working")
 	b.await("#since-yesterday", summary)
 	b.await(".feed", "45 routine changes .* 18 more events .* rolled back.* 24% of calls .* SIGKILL$")
 	b.awaitOnScreen(".feed .k-incident")

@@ -32,11 +32,11 @@ func TestPageOfAServiceHasAnOrderAndRepeatsNothing(t *testing.T) {
 	b.open(node + "/ui/#/services/payments")
 
 	b.await("h1, section h2, .group",
-		`^payments \S+ of calls failing Rolling out 2\.9\.0 Calls since .* Version 2\.8\.0 .* Policy Clients$`)
+		`^payments is degraded, .* Rolling out 2\.9\.0 Calls since .* Version 2\.8\.0 .* Policy Clients$`)
 	b.await(".instances .name", regexp.QuoteMeta(
 		"127.1.0.40:8443 eu-1a payments:127.2.0.41 port 8443 eu-1b x:127.3.0.420 127.3.0.42:8443 eu-1c"))
 	shares := eval[[]string](b,
-		`['h1 .none', '.plots b.error'].map(s => document.querySelector(s).innerText.split(' ')[0])`)
+		`['.lead', '.plots b.error'].map(s => document.querySelector(s).innerText.match(/\S+%%/)[0])`)
 	if shares[0] != shares[1] {
 		t.Errorf("the headline and the plot have the shares %q, want the same", shares)
 	}
@@ -61,7 +61,7 @@ func TestTwentyHealthyServicesFitOnOneScreen(t *testing.T) {
 		}
 	}
 	b.open(node)
-	b.await("h1", `^All 20 services are healthy\.$`)
+	b.await("h1", `^All 20 services are working\.$`)
 	b.await(".services [data-step]", `^(\S+ ){19}web$`)
 	b.await(".no-calls", "It calls")
 	b.await(".rollout-badge", "at 5%")

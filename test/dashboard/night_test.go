@@ -158,7 +158,7 @@ func TestNightIsToldAfterARestart(t *testing.T) {
 
 	b := newBrowser(t)
 	b.open(n.cluster.Nodes[0].HTTP)
-	b.await("h1", `^All 3 services are healthy`)
+	b.await("h1", `^All 3 services are working`)
 	b.await("#since-yesterday", `1 incident, 1 crash, 1 release and 1 rollback`)
 	b.await(".feed", latestFirst)
 	b.await(".curve .values[d^=M]", "")

@@ -105,7 +105,7 @@ func TestOnlyFewServicesHavePlots(t *testing.T) {
 	b.click("th.measure button")
 	b.await(".services [data-step]", `^service-29 service-28 `)
 	register(t, node, instances("another", 1)...)
-	b.await(".healthy-list", "another")
+	b.await(".plain-list", "another")
 }
 
 func TestPlotsCountOnlyReadableCallers(t *testing.T) {

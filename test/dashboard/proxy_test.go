@@ -30,7 +30,7 @@ func TestInstanceThatRetriesHideIsNamed(t *testing.T) {
 	keepCalling(t, startProxy(t, node), "payments")
 	b.open(node)
 	b.await("td.measure", "/s 0%")
-	b.await("h1", `^payments is healthy\.$`)
+	b.await("h1", `^payments is working\.$`)
 
 	machines[2].status.Store(http.StatusServiceUnavailable)
 	start := time.Now()

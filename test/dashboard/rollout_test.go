@@ -119,7 +119,7 @@ func TestRolloutIsShownUntilItsVerdict(t *testing.T) {
 	bad.start()
 	bad.callUntil(hasEnded)
 	b.await(".rollout", `^3\.0\.0 was rolled back .* calls to the canary failed \(80%\)`)
-	b.await("h1", `^payments version 3\.0\.0 failing$`)
+	b.await("h1", "^payments is degraded, 3 of 5 instances available$")
 	b.await(".event.k-rollback", `payments 3\.0\.0 rolled back: `)
 	b.await(".policy", `Accepted versions 2\.9\.0 and 2\.8\.0 Rejected versions 3\.0\.0$`)
 	b.inspect("rollout-rolled-back")

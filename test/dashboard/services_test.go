@@ -31,17 +31,17 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 
 	const name = "team/payments"
 	register(t, node, instances(name, 2)...)
-	b.await("h1", `^team/payments is healthy\.$`)
+	b.await("h1", `^team/payments is working\.$`)
 	markup := `<img src=x onerror="alert(1)">` + strings.Repeat("W", 200)
 	report(t, node, name, "t1", registry.Unhealthy, markup)
-	b.await("h1", `^1 service has lost instances\.$`)
-	b.await(".partly", "1 of 2.* t1 is reported as unhealthy")
+	b.await("h1", `^team/payments is degraded\.$`)
+	b.await(".degraded", "1 of 2.* t1 is reported as unhealthy")
 	b.await(".event.k-unhealthy", `t1 became unhealthy \(<img src=x`)
 	b.await(".chart .k-unhealthy", "")
 	b.await("#since-yesterday", "^Since yesterday: 1 ")
-	b.await("#announcement", "lost instances")
+	b.await("#announcement", "degraded")
 
-	b.click(".partly a")
+	b.click(".degraded a")
 	b.await(".unhealthy .output", `^<img src=x`)
 	b.await(".unhealthy .now", "^unhealthy .*, receiving no traffic")
 	b.inspect("state-long-text")
@@ -61,10 +61,10 @@ func TestServicesChangeWithoutReload(t *testing.T) {
 		TTL: registry.Duration(time.Second), DeregisterAfter: registry.Duration(time.Second),
 	}
 	register(t, node, last)
-	b.await("h1", "^Service .* not found")
+	b.await("h1", "^team/payments is down, no instances$")
 	b.show("services")
 	b.await("h1", `^team/payments is down\.$`)
-	b.await(".down", "^team/payments 0 of 0 .*no instances registered")
+	b.await(".down", "^team/payments 0 of 0 .*t2, was removed because it stopped sending heartbeats")
 }
 
 func TestOldDataDoesNotLookHealthy(t *testing.T) {
@@ -103,9 +103,9 @@ func TestOldDataDoesNotLookHealthy(t *testing.T) {
 
 	// The user returns to the tab, and the new watch gets no response.
 	b.show("services")
-	b.await("h1", "^payments is healthy")
+	b.await("h1", "^payments is working")
 	eval[bool](b, "fetch = () => new Promise(() => {}), document.dispatchEvent(new Event('visibilitychange'))")
-	b.await("h1", "^payments was healthy")
+	b.await("h1", "^payments was working")
 }
 
 func TestRemovedInstanceKeepsItsRowWhileTheTableIsInUse(t *testing.T) {
@@ -131,7 +131,7 @@ func TestOutageIsExplained(t *testing.T) {
 	node := startCluster(t).Nodes[1].HTTP
 	fail := registerShop(t, node)
 	b.open(node)
-	b.await("h1", `^All 48 services are healthy\.$`)
+	b.await("h1", `^All 48 services are working\.$`)
 	b.await(".lead", "^287 instances available")
 	b.inspect("state-all-healthy")
 	b.show("calls")
@@ -154,18 +154,19 @@ func TestOutageIsExplained(t *testing.T) {
 	b.await(".focus h2", "^payments$")
 
 	b.show("services")
-	b.await("h1", `^refunds is down\. Calls to 3 services are failing\. 2 other services have lost instances\.$`)
-	b.await(".lead", `^All 7 instances at 127\.2\.0\.31 have failed.*Check that machine first\.$`)
-	b.await(".services", "[23] instances unresponsive but kept")
+	b.await("h1", `^refunds is down\. 5 services are degraded\.$`)
+	b.await(".lead", `^Check \w+ first: .* refusing connections at 127\.2\.0\.31`)
+	b.await(".services", "[23] instances are unresponsive but kept.* Working 1 timetable .* schema change")
 	b.await(".feed", `7 instances at 127\.2\.0\.31 became unhealthy`)
 	b.inspect("overview")
-	b.click(".lead button")
+	b.press("/127.2.0.31")
 	b.await(".tools .count", "^5 services$")
 
 	b.show("services/payments")
-	b.await("h1", `^payments 2\.1% of calls failing, 6 of 9 instances available$`)
+	b.await("h1", `^payments is degraded, 6 of 9 instances available$`)
 	b.await(".lead",
-		`^2 instances at 127\.2\.0\.31 are refusing connections \(since .* p9 is in maintenance: kernel update\.$`)
+		`^Degraded: 2\.1% of calls failing; 2 instances are refusing connections at 127\.2\.0\.31; p9 in maintenance`)
+	b.await(".lead", `Check ledger\.$`)
 	b.await(".instances [data-step]", "^p5 p8 p3 p9 p1 p2 p4 p6 p7$")
 	b.await(".group", `^Version 2\.8\.0 5 of 8 available Version 2\.9\.0-rc1 1 of 1 available$`)
 	b.await(".relations", `^Called by booking and checkout\. Calls .* No clients are watching this service\.$`)
@@ -179,7 +180,7 @@ func TestOutageIsExplained(t *testing.T) {
 	b.inspect("state-all-unhealthy")
 
 	b.show("services/gate-scanner")
-	b.await(".lead", "stopped responding at the same time. This looks like a network failure")
+	b.await(".warning .output", "kept in rotation because a network problem is suspected")
 	b.await(".feed", "stopped responding")
 	b.inspect("state-kept")
 }
@@ -194,7 +195,7 @@ func TestKeyboard(t *testing.T) {
 	b.press("/pay")
 	b.await(".services [data-step]", "^payments$")
 	b.press(kb.Escape + "jjjk" + kb.Enter)
-	b.await("h1", "^payments all 3 instances available$")
+	b.await("h1", "^payments is working, all 3 instances available$")
 	b.press("j" + kb.Enter)
 	b.await(".details", "muster why payments p1")
 
@@ -215,18 +216,19 @@ func TestKeyboard(t *testing.T) {
 	eval[bool](b, "history.back(), true")
 	b.await(".services :focus", "^payments$")
 
-	// Rows keep their place while the focus is in the table.
-	report(t, node, "web", "w1", registry.Unhealthy, "")
-	b.await(".services [data-step]", "^payments ledger web$")
+	// Under one heading, rows keep their place while the focus is in the table.
+	report(t, node, "ledger", "l1", registry.Unhealthy, "")
+	b.await(".degraded [data-step]", "^payments ledger$")
+	b.await(".services :focus", "^payments$")
 	b.press(kb.Escape)
-	b.await(".services [data-step]", "^web payments ledger$")
+	b.await(".services [data-step]", "^ledger payments web$")
 
 	b.press("?")
 	b.await("dialog[open]", "Single-letter")
 	b.inspect("help")
 	b.click("#single")
 	b.press(kb.Escape + "j" + kb.ArrowDown)
-	b.await(":focus", "^web$")
+	b.await(":focus", "^ledger$")
 }
 
 func TestLargeServiceListsOnlyTrouble(t *testing.T) {
@@ -240,7 +242,7 @@ func TestLargeServiceListsOnlyTrouble(t *testing.T) {
 	}
 	register(t, node, units...)
 	b.open(node + "/ui/#/services/units")
-	b.await("h1", "^units 9,973 of 10,000 instances available$")
+	b.await("h1", "^units is degraded, 9,973 of 10,000 instances available$")
 	b.await(".instances [data-step]", `^(u\d+ ?){15}$`)
 	b.await(".feed", "27 instances stopped sending heartbeats")
 	b.inspect("state-10000-instances")
@@ -267,6 +269,7 @@ func TestNoPermission(t *testing.T) {
 	mux.Handle("GET /muster/v1/me",
 		respondWith(http.StatusOK, `{"name": "ana", "permissions": {"read": ["fare*"], "write": ["fares"]}}`))
 	mux.Handle("GET /muster/v1/calls", respondWith(http.StatusForbidden, `{"code": "forbidden"}`))
+	mux.Handle("GET /muster/v1/conditions", respondWith(http.StatusForbidden, `{"code": "forbidden"}`))
 	mux.Handle("PUT /", respondWith(http.StatusForbidden, `{"code": "forbidden", "detail": "the token has expired"}`))
 	proxy := httptest.NewServer(mux)
 	defer proxy.Close()
@@ -283,10 +286,10 @@ func TestNoPermission(t *testing.T) {
 	b.await("[role=alert]", "the token has expired")
 	b.await("h1", "all 2 instances available")
 
-	// Without the calls, the page can't know that the services are healthy.
+	// Without the conditions, the page can't know that the services are working.
 	b.show("services")
-	b.await(".caution", "^The latest call statistics could not be loaded")
-	b.await("h1", `^All 2 services are registered\.$`)
+	b.await(".caution", "^The conditions .* could not be loaded.* The latest call statistics could not be loaded")
+	b.await("h1", `^The condition of fares and payments is unknown\.$`)
 }
 
 func TestInstancesOfConsulsAPIAreShown(t *testing.T) {
@@ -295,20 +298,20 @@ func TestInstancesOfConsulsAPIAreShown(t *testing.T) {
 	send(t, "PUT", node+"/v1/agent/service/register",
 		`{"Name": "web", "Port": 80, "Check": {"TTL": "1h", "Status": "passing"}}`)
 	b.open(node)
-	b.await("h1", `^web is healthy\.$`)
+	b.await("h1", `^web is working\.$`)
 	send(t, "PUT", node+"/v1/agent/check/register", `{"Name": "disk", "TTL": "1h"}`)
 	b.await("h1", `^web is down\.`)
 	b.await("main", "is on a host with a failing check")
 	b.show("services/web")
 	b.await(".unhealthy .output", "^host check disk is not passing")
-	b.await(".lead", `^web:127\.0\.0\.1 is on a host`)
+	b.await(".lead", `^Down since \S+ web:127\.0\.0\.1 is on a host`)
 	b.click(`[data-step="web:127.0.0.1"]`)
 	b.await("main", "unhealthy after 1h without a report")
 	b.inspect("state-consul")
 	send(t, "PUT", node+"/v1/agent/maintenance?enable=true&reason=kernel", "")
 	send(t, "PUT", node+"/v1/agent/service/register", `{"Name": "OrderApi", "Port": 81}`)
 	b.show("services/ORDERAPI")
-	b.await("h1", "^OrderApi 0 of 1")
+	b.await("h1", "^OrderApi is in maintenance, 0 of 1")
 	b.await(".maintenance .output", "^inherited from host 127.0.0.1: kernel")
 	b.inspect("state-host-maintenance")
 }

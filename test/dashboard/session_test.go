@@ -146,7 +146,7 @@ func TestSignInAndOut(t *testing.T) {
 	b.expectNoStoredToken()
 
 	b.signIn(token.Secret)
-	b.await("h1", "^payments all 2 instances available$")
+	b.await("h1", "^payments is working, all 2 instances available$")
 	b.await("#user", "^Signed in as shop$")
 	b.await("#curl code", `^echo "Authorization: Bearer \$.* curl -H @- '?https://`)
 	b.click(".switch")
@@ -187,7 +187,7 @@ func TestTokenWithFewPermissionsCausesNoRefusals(t *testing.T) {
 	proxy, refusals := node.proxy()
 	b.open(proxy)
 	b.signIn(node.createToken("team-with-a-long-name-for-fares", auth.Permissions{Read: auth.Patterns{"fare*"}}).Secret)
-	b.await("main", `^fares is healthy\. .* Your token has read access only to fare\*\.`)
+	b.await("main", `^fares is working\. .* Your token has read access only to fare\*\.`)
 	b.inspect("limited-services")
 	b.show("services/payments")
 	b.await("main", `^You do not have permission to view payments\..*needs the read permission for service payments`)

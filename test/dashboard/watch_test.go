@@ -15,6 +15,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/registry"
+	"github.com/musterhq/muster/test/testcluster"
 )
 
 // interceptor handles a request in place of a node, or passes it on.
@@ -133,13 +134,43 @@ func TestSilentWatchIsNoAlarm(t *testing.T) {
 	b.await("#fresh", "^Live")
 	texts := b.record("#notice, #fresh")
 
-	time.Sleep(7 * time.Second)
-	if got := proxy.watches.Load(); got != 1 {
-		t.Errorf("the page has opened %d watches in a quiet registry, want 1", got)
-	}
-	for n := range 28 { // A new output advances the node's index, but watchers get no event.
+	// A new output advances the node's index, but watchers get no event. The first bookmark is not due yet.
+	for n := range 28 {
 		report(t, node, "payments", "p1", registry.Unhealthy, fmt.Sprint("attempt ", n))
 		time.Sleep(250 * time.Millisecond)
 	}
+	time.Sleep(5 * time.Second)
+	before := proxy.watches.Load()
+	time.Sleep(6 * time.Second)
+	if got := proxy.watches.Load() - before; got != 0 {
+		t.Errorf("the page has opened %d watches in a quiet registry, want 0", got)
+	}
 	texts.expectOnly("^Live from n1$")
+}
+
+// The new cluster's indexes are lower than those that the page has seen.
+func TestPageFollowsANewClusterAtTheSameAddress(t *testing.T) {
+	b := newBrowser(t)
+	p := testcluster.StartProcess(t)
+	start := func(service string, writes int) {
+		t.Helper()
+		if err := p.AwaitReady(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		register(t, p.HTTP, instances(service, 1)...)
+		for n := range writes {
+			report(t, p.HTTP, service, service[:1]+"1", registry.Healthy, fmt.Sprint(n))
+		}
+	}
+	start("ledger", 50)
+	b.open(p.HTTP)
+	b.await("h1", "^ledger is working")
+
+	p.Kill()
+	p.Wipe()
+	p.Start()
+	start("payments", 0)
+	b.await("h1", `^payments is working\.$`)
+	report(t, p.HTTP, "payments", "p1", registry.Unhealthy, "")
+	b.await("#fresh, h1", `^Live from n1 payments is down\.$`)
 }

@@ -1,14 +1,18 @@
 // The view of the calls between services. It opens with the map. One service is shown in columns: its callers, the service,
 // what it calls, and what one of those calls.
 
-import {availability, columnHead, command, href, link, message, rowLink, searchField, serviceLink, strip} from './components.js';
-import {ids, isFailing, summaryOf} from './diagnosis.js';
-import {h, isInUse, memoize} from './dom.js';
-import {compareNames, distinct, figure, list, parseDuration, percent} from './format.js';
+import {
+  availability, columnHead, command, haveCondition, href, link, message, rowLink, searchField, strip, troubleOf,
+} from './components.js';
+import {serviceNames} from './conditions.js';
+import {isFailing, summarizeAll, summaryOf} from './diagnosis.js';
+import {classes, h, isInUse, memoize} from './dom.js';
+import {distinct, figure, list, parseDuration, percent} from './format.js';
 import {layoutOf, namesIn, pairKey} from './layout.js';
-import {problemOf, securityText, serviceMap} from './map.js';
-import {missingReports, readLimit, unavailable} from './notices.js';
-import {calledServices, callsTo, callsWindow, hasAllCalls, pollCalls, state} from './state.js';
+import {securityText, serviceMap} from './map.js';
+import {conditionsWarning, missingReports, readLimit, unavailable} from './notices.js';
+import {callsTo, callsWindow, hasAllCalls, pollCalls, state} from './state.js';
+import {failedTries} from './tries.js';
 
 const RANKING_ROWS = 8;
 
@@ -33,7 +37,10 @@ export function callGraph(view, name, next) {
   return h('div', {class: 'page'},
     h('h1', {}, focused ? serviceHeadline(focused, all) : mapHeadline(all)),
     reason && h('p', {class: 'lead'}, 'The service map is unavailable. ', reason),
-    failedTries(calledServices().filter(({service}) => !name || service === name)),
+    conditionsWarning(),
+    // The line is always there, so that the map below it does not move.
+    failedTries(name ? [summaryOf(name)] : summarizeAll(), {includeFailing: true}) ||
+      h('p', {class: 'lead'}, 'No failed tries were reported for any instance that receives traffic.'),
     h('div', {class: 'tools'},
       serviceChooser(view, data.calls),
       name && link('All services', href('calls')),
@@ -81,57 +88,40 @@ function firstService(calls) {
   return (calls.find(isFailing) ?? calls.find(call => called.has(call.from)) ?? calls[0]).from;
 }
 
-// The figures cover a minute or more and arrive late, so they can look good for a service that has just gone down.
-const isDown = name => state.services.has(name) && summaryOf(name).group === 'down';
-
-const sentences = (...all) => all.filter(Boolean).join(' ');
 const few = names => list(names, 3).join('');
-const isOrAre = names => names.length > 1 ? 'are' : 'is';
+const hasCondition = (name, ...conditions) => conditions.includes(summaryOf(name).condition);
 
 function mapHeadline(calls) {
-  const names = [...state.services.keys()].sort(compareNames);
-  const {down = [], calls: failingInTotal = [], instance = []} = Object.groupBy(names, name => problemOf(name)?.kind);
-  const failing = distinct([...calls.filter(isFailing).map(call => call.to), ...failingInTotal]).filter(name => !isDown(name));
-  const onlySomeCallers = failing.every(name => callsTo(name) && !isFailing(callsTo(name)));
-  const problems = sentences(
-    down.length && `${few(down)} ${isOrAre(down)} down.`,
-    failing.length && `Calls ${onlySomeCallers ? 'from some callers ' : ''}to ${few(failing)} are failing.`,
-    instance.length && `${few(instance)} ${instance.length > 1 ? 'have failing instances' : 'has a failing instance'}.`);
-  if (problems) return problems;
+  const trouble = troubleOf(summarizeAll());
+  const failing = distinct(calls.filter(isFailing).map(call => call.to)).filter(name => !hasCondition(name, 'down', 'degraded'));
+  if (failing.length) trouble.push(`Some calls to ${few(failing)} are failing.`);
+  if (trouble.length) return trouble;
   if (!hasAllCalls()) return 'Some call reports are missing.';
   return calls.every(call => !call.failed_ratio) ? 'All reported calls are succeeding.' : 'Almost all reported calls are succeeding.';
 }
 
 function serviceHeadline(name, calls) {
+  const summary = summaryOf(name);
   const totals = callsTo(name);
-  let incoming = `Calls to ${name} are succeeding.`;
-  if (isDown(name)) incoming = `${name} is down.`;
-  else if (!totals) incoming = `No calls to ${name} were reported.`;
-  else if (totals.failed_ratio >= 0.001) incoming = `${percent(totals.failed_ratio)} of calls to ${name} are failing.`;
+  const condition = [troubleOf([summary]), haveCondition([summary], 'maintenance')].flat();
+  // The figures cover a minute or more and arrive late, so they can look good for a service that has just gone down.
+  let incoming = !condition.length && `Calls to ${name} are succeeding. `;
+  if (!totals) incoming = `No calls to ${name} were reported. `;
+  else if (totals.failed_ratio >= 0.001) incoming = `${percent(totals.failed_ratio)} of calls to ${name} are failing. `;
 
-  const instances = ids(summaryOf(name).failing);
   const outgoing = calls.filter(call => call.from === name);
   const failing = outgoing.filter(isFailing).map(call => `${call.to} (${percent(call.failed_ratio)})`);
-  const down = outgoing.filter(call => !isFailing(call)).map(call => call.to).filter(isDown);
-  return sentences(
-    incoming,
-    failing.length && `Its calls to ${few(failing)} are failing.`,
-    down.length && `It calls ${few(down)}, which ${isOrAre(down)} down.`,
-    instances.length && `${few(instances)} ${isOrAre(instances)} failing.`);
-}
-
-// Callers avoid an instance after one failure, so it is named here before it counts as failing.
-// The line is always there, so that the map below it does not move.
-function failedTries(services) {
-  const all = services.flatMap(({service, instances}) => instances.map(instance => ({service, ...instance})))
-    .sort((a, b) => b.failing - a.failing || b.failed_tries - a.failed_tries)
-    .map(({service, id, cause}) => [`${id} of `, serviceLink(service), ` (${cause})`]);
-  return h('p', {class: 'lead'}, all.length ? ['Instances with failed tries: ', list(all, 3), '.'] : 'No failed tries were reported for any instance.');
+  const down = outgoing.filter(call => !isFailing(call) && hasCondition(call.to, 'down')).map(call => call.to);
+  return [
+    condition, incoming,
+    failing.length > 0 && `Its calls to ${few(failing)} are failing. `,
+    down.length > 0 && `It calls ${few(down)}, which ${down.length > 1 ? 'are' : 'is'} down.`,
+  ];
 }
 
 function serviceChooser(view, calls) {
   const text = view.search.trim().toLowerCase();
-  const names = text ? [...namesIn(calls), ...state.services.keys()] : [];
+  const names = text ? [...namesIn(calls), ...serviceNames()] : [];
   const match = names.find(name => name === text) ?? names.find(name => name.includes(text));
   function onchange() {
     if (!match) return;
@@ -165,7 +155,7 @@ const figures = call => [
 function column(title, calls, side, selected) {
   function row(call) {
     const target = side === 'from' ? href('calls', call.from) : href('calls', call.from, call.to);
-    const className = [isFailing(call) && 'unhealthy', call === selected && 'selected'].filter(Boolean).join(' ');
+    const className = classes(isFailing(call) && 'unhealthy', call === selected && 'selected');
     return h('tr', {key: call[side], class: className}, h('th', {scope: 'row'}, rowLink(call[side], target)), figures(call));
   }
   return h('section', {class: 'calls'}, h('h2', {}, title), h('table', {},

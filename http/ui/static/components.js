@@ -3,13 +3,25 @@
 import {now} from './api.js';
 import {CONDITIONS, conditionOf, isAvailable} from './diagnosis.js';
 import {h, memoize, redraw, redrawAndFocus} from './dom.js';
-import {clock, duration, number} from './format.js';
+import {clock, count, duration, list, number} from './format.js';
 
 /** Returns the address of a view, for example href('services', 'payments'). */
 export const href = (...parts) => '#/' + parts.map(encodeURIComponent).join('/');
 
 export const link = (text, target) => h('a', {href: target}, text);
 export const serviceLink = name => link(name, href('services', name));
+
+/** Says in a sentence that some services have a condition, as in "ledger and payments are down. ". It is empty without services. */
+export function haveCondition(summaries, condition) {
+  const names = summaries.filter(summary => summary.condition === condition).map(summary => summary.name);
+  if (!names.length) return [];
+  const subject = names.length > 2 ? count(names.length, 'service') : list(names.toSorted().map(serviceLink));
+  if (condition === 'unknown') return ['The condition of ', subject, ' is unknown. '];
+  return [subject, names.length > 1 ? ' are ' : ' is ', CONDITION_WORDS[condition] ?? condition, '. '];
+}
+
+/** Names all services that are not known to work. It is empty if there are none. */
+export const troubleOf = summaries => ['down', 'degraded', 'unknown'].flatMap(condition => haveCondition(summaries, condition));
 
 export const brand = () => h('a', {class: 'brand', href: href('services'), 'aria-label': 'Muster'},
   h('img', {src: 'icon.svg', alt: '', width: 22, height: 22}), h('span', {}, 'Muster'));
@@ -85,9 +97,9 @@ export const definitions = (className, entries) => h('dl', {class: className},
 
 export const columnHead = (label, className) => h('th', {scope: 'col', class: className}, label);
 
-/** The heading of a group of rows in a table with six columns. */
-export const groupRow = (title, detail) =>
-  h('tr', {class: 'group'}, h('th', {colspan: 6, scope: 'rowgroup'}, title, ' ', h('span', {}, detail)));
+/** The heading of a group of rows. */
+export const groupRow = (title, detail, colspan = 6) =>
+  h('tr', {class: 'group'}, h('th', {colspan, scope: 'rowgroup'}, title, ' ', h('span', {}, detail)));
 
 const MAX_TAGS = 3;
 
@@ -100,7 +112,7 @@ export const tagList = (tags = []) => tags.length > 0 && h('div', {class: 'tags'
 
 export const CONDITION_WORDS = {
   healthy: 'healthy', warning: 'warning', unhealthy: 'unhealthy', failing: 'failing calls', unknown: 'unknown',
-  maintenance: 'in maintenance', absent: 'no longer registered',
+  idle: 'no traffic', maintenance: 'in maintenance', absent: 'no longer registered',
 };
 
 // The rectangles of each mark: style, x, y, width, height. The shapes differ, so colour is never the only signal.
@@ -108,6 +120,7 @@ const SHAPES = {
   healthy: [['healthy', 0, 0, 4, 16]],
   warning: [['warning', 0, 0, 4, 4], ['warning', 0, 6, 4, 10]],
   failing: [['failing', 0, 0, 4, 10], ['failing', 0, 12, 4, 4]],
+  idle: [['unknown', 0, 8, 4, 8]],
   maintenance: [['maintenance', 0.5, 0.5, 3, 15]],
   unknown: [['unknown', 0, 0, 4, 4], ['unknown', 0, 6, 4, 4], ['unknown', 0, 12, 4, 4]],
   absent: [['unknown', -1, 13, 6, 3]],
@@ -159,6 +172,7 @@ export const legend = () => definitions('legend', [
   [[mark('warning'), 'Warning'], 'receives traffic, but a check reports a warning'],
   [[mark('failing'), 'Failing calls'], 'passes its health checks, but calls to it are failing'],
   [[mark('unhealthy'), 'Unhealthy'], 'receives no traffic'],
+  [[mark('idle'), 'No traffic'], 'is healthy, but the policy excludes it, for example after a rollback'],
   [[mark('maintenance'), 'Maintenance'], 'taken out of service by a user'],
   [[mark('unknown'), 'Unknown'], 'waiting for the first check result'],
 ]);

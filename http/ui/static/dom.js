@@ -21,6 +21,9 @@ export function h(tag, {key, ...attributes} = {}, ...children) {
   return {tag, key, attributes, children: flatten(children)};
 }
 
+/** Joins the class names that are not false. */
+export const classes = (...names) => names.filter(Boolean).join(' ');
+
 const descriptions = new WeakMap(); // what each element was last patched with
 const identity = description => `${description?.tag} ${description?.key}`;
 

@@ -31,10 +31,6 @@ export const compareNames = new Intl.Collator('en', {numeric: true}).compare;
 /** Returns "1 instance" or "2 instances". */
 export const count = (n, one, many = one + 's') => `${number(n)} ${n === 1 ? one : many}`;
 
-/** Returns "p1 gives" for one name and "2 instances give" for more. */
-export const subject = (names, one, many = one) =>
-  names.length === 1 ? `${names[0]} ${one}` : `${number(names.length)} instances ${many}`;
-
 /** Returns the parts of "a, b and c", or of "a, b and 7 more" above the limit. The items can be elements. */
 export function list(items, limit = 6) {
   if (items.length > limit) items = [...items.slice(0, limit - 1), `${number(items.length - limit + 1)} more`];

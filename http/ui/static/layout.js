@@ -12,7 +12,7 @@ const TIMEOUT = 20 * SECOND;
 
 // Boxes have two lines in a small map, and one line in a large map. Sizes are in pixels.
 const SMALL_MAP_PAIRS = 14;
-const TALL_BOX = {tall: true, height: 56, minWidth: 160, padding: 84, gap: 40, arrowGap: 48};
+const TALL_BOX = {tall: true, height: 56, minWidth: 172, padding: 84, gap: 40, arrowGap: 48};
 const FLAT_BOX = {tall: false, height: 24, minWidth: 56, padding: 30, gap: 8, arrowGap: 4};
 
 export const pairKey = call => `${call.from} ${call.to}`;

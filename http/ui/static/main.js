@@ -4,6 +4,7 @@ import {servicePath} from './api.js';
 import {callGraph} from './calls.js';
 import {cluster, nodeCondition} from './cluster.js';
 import {brand, button, copyable, href, mark} from './components.js';
+import {CONDITIONS_PATH, pollConditions} from './conditions.js';
 import {$, h, patch, redraw} from './dom.js';
 import {SECOND, distinct, exactClock} from './format.js';
 import {handleKeys, showHelp} from './keyboard.js';
@@ -31,12 +32,12 @@ function pathOfURL() {
 
 // Returns the content of a view, and the path of the API that has its data.
 function route(view, [section, name, next]) {
-  const ready = state.services && !state.watchError?.denied;
+  const ready = state.hasServices && !state.watchError?.denied;
   if (section === 'cluster') return [cluster(view), 'cluster'];
   if (!ready) return [notReady(), 'cluster/self'];
   if (section === 'calls') return [callGraph(view, name, next), CALLS_PATH];
   if (name) return [service(view, name), servicePath(name) + '?status=any'];
-  return [overview(view), 'services'];
+  return [overview(view), CONDITIONS_PATH];
 }
 
 function topBar(section) {
@@ -70,7 +71,7 @@ function freshness() {
   const live = isLive();
   let text = 'No data';
   if (live) text = 'Live';
-  else if (state.services) text = state.confirmedAt ? `As of ${exactClock(state.confirmedAt)}` : 'Age unknown';
+  else if (state.hasServices) text = state.confirmedAt ? `As of ${exactClock(state.confirmedAt)}` : 'Age unknown';
   const readOnly = user()?.permissions.write.length === 0;
   return [
     h('b', {class: !live && 'old'}, text),
@@ -81,6 +82,7 @@ function freshness() {
 function draw() {
   if (leaving) return;
   if (isSignedOut()) return leave();
+  pollConditions();
   const path = pathOfURL();
   const address = href(...path);
   if (!views.has(address)) views.set(address, {search: '', scrollY: 0});
@@ -107,7 +109,20 @@ function draw() {
   }
 }
 
+const MAX_DRAW_DELAY = 300; // milliseconds
+
 let frame;
+let delayedSince;
+
+// A service that comes or goes has no condition until the node responds. Waiting for that avoids a flash of "unknown".
+function drawSoon(time) {
+  if (pollConditions() && time - (delayedSince ??= time) < MAX_DRAW_DELAY) {
+    frame = requestAnimationFrame(drawSoon);
+    return;
+  }
+  delayedSince = undefined;
+  draw();
+}
 
 function onRedraw({detail: focus}) {
   cancelAnimationFrame(frame);
@@ -115,7 +130,7 @@ function onRedraw({detail: focus}) {
     draw();
     $(focus)?.focus();
   } else {
-    frame = requestAnimationFrame(draw);
+    frame = requestAnimationFrame(drawSoon);
   }
 }
 

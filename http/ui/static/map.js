@@ -1,9 +1,10 @@
 // The map of all services: a box for each, and an arrow from each caller to the service that it calls. Sizes are in pixels.
 
-import {href, mark, strip} from './components.js';
-import {failedShare, isFailing, summaryOf} from './diagnosis.js';
-import {$, h, redraw, textWidth} from './dom.js';
-import {compareNames, count, figure, number, percent} from './format.js';
+import {CONDITION_WORDS, href, mark, strip} from './components.js';
+import {checkFirst, serviceNames} from './conditions.js';
+import {isFailing, summaryOf} from './diagnosis.js';
+import {$, classes, h, redraw, textWidth} from './dom.js';
+import {compareNames, figure, number, percent} from './format.js';
 import {namesIn, pairKey} from './layout.js';
 import {callsTo, state} from './state.js';
 
@@ -18,21 +19,10 @@ const HEAD_LENGTH = 8;
 const LOCK = 'm-5,-1 h1 v-2 a4,4 0 0 1 8,0 v2 h1 v8 h-10 z m3,0 h4 v-2 a2,2 0 0 0 -4,0 z';
 const CROSS = 'm-6,-6 l12,12 m0,-12 l-12,12';
 
-// The mark for each kind of problem, the worst first.
-const MARKS = {down: 'unhealthy', calls: 'failing', instance: 'failing', checks: 'unhealthy'};
+// The mark for each condition of a service that does not simply work.
+const MARKS = {down: 'unhealthy', degraded: 'warning', unknown: 'unknown', maintenance: 'maintenance'};
 
 const clamp = (value, min, max) => Math.max(min, Math.min(value, max));
-
-/** Returns the worst problem of a service, if it has one. */
-export function problemOf(name) {
-  const totals = callsTo(name);
-  const summary = state.services.has(name) && summaryOf(name);
-  if (summary.group === 'down') return {kind: 'down', style: 'unhealthy', text: 'down'};
-  if (totals && isFailing(totals)) return {kind: 'calls', style: 'unhealthy', text: failedShare(totals)};
-  if (summary.failing?.length) return {kind: 'instance', style: 'warning', text: count(summary.failing.length, 'failing instance')};
-  if (summary.unhealthy?.length) return {kind: 'checks', style: 'warning', text: `${number(summary.unhealthy.length)} unhealthy`};
-  return null;
-}
 
 // The boxes are ordinary links above a drawing of the arrows. The content security policy allows no style attributes.
 const positions = new CSSStyleSheet();
@@ -46,7 +36,7 @@ export function serviceMap(calls, layout) {
   const drawn = calls.filter(call => places.has(call.from) && places.has(call.to));
   const connected = new Set(namesIn(calls));
   const boxes = [...places]
-    .filter(([name]) => connected.has(name) || state.services.has(name))
+    .filter(([name]) => connected.has(name) || summaryOf(name).condition !== 'absent')
     .sort(([, a], [, b]) => a.column - b.column || a.y - b.y);
   positions.replaceSync(boxes.map(([, {column, y}], n) => {
     const {left, right} = columns[column];
@@ -71,7 +61,7 @@ export function serviceMap(calls, layout) {
         h('ul', {}, boxes.map(([name]) =>
           h('li', {key: name, class: neighbours.has(name) && 'active'}, serviceBox(name, box.tall)))))),
     legend(drawn),
-    unconnected([...state.services.keys()].filter(name => !places.has(name))),
+    unconnected(serviceNames().filter(name => !places.has(name))),
   ];
 }
 
@@ -81,9 +71,7 @@ let scrolledAtWidth; // of the window
 function scrollToFailure(names, calls) {
   if ($('.map') && scrolledAtWidth === innerWidth) return;
   scrolledAtWidth = innerWidth;
-  // Failures spread to the callers on the left, so the last service is the likeliest cause.
-  const byKind = Object.keys(MARKS).map(kind => names.findLast(name => problemOf(name)?.kind === kind));
-  const worst = byKind.find(Boolean) ?? calls.find(isFailing)?.to;
+  const worst = names.includes(checkFirst()) ? checkFirst() : calls.find(isFailing)?.to;
   if (!worst) return;
   queueMicrotask(() => { // The map is on the page by then.
     const map = $('.map');
@@ -92,8 +80,6 @@ function scrollToFailure(names, calls) {
     map.scrollTop = item.offsetTop - map.clientHeight / 3;
   });
 }
-
-const classes = (...names) => names.filter(Boolean).join(' ');
 
 const sum = numbers => numbers.reduce((a, b) => a + b, 0);
 
@@ -117,17 +103,19 @@ function fitColumns({places, travel, box}) {
 
 function serviceBox(name, tall) {
   const registered = state.services.has(name);
-  const problem = problemOf(name);
+  const summary = summaryOf(name);
+  const {condition, message, failed_ratio: failedRatio} = summary.answer;
+  const problem = MARKS[condition] && (CONDITION_WORDS[condition] ?? condition) + (failedRatio ? `, ${percent(failedRatio)} fail` : '');
   const rate = callsTo(name) && `${figure(callsTo(name).rate)} calls/s`;
-  const facts = [problem?.text, !registered && 'not registered', rate].filter(Boolean);
-  const description = [name, ...facts].join(', ');
+  const facts = [problem, !registered && 'not registered', rate].filter(Boolean);
+  const description = [name, ...facts].join(', ') + (message ? ': ' + message : '');
   return h('a', {
-    class: classes('box', problem?.style, !registered && 'unregistered'), title: description, 'aria-label': description,
+    class: classes('box', condition, !registered && 'unregistered'), title: description, 'aria-label': description,
     href: href('calls', name), 'data-step': href('calls', name), 'data-name': name,
     onpointerenter: redraw, onpointerleave: redraw, onfocus: redraw, onblur: redraw,
   },
   h('b', {}, name),
-  tall ? [registered && strip(summaryOf(name), 6), h('span', {}, facts[0] ?? 'no callers')] : problem && mark(MARKS[problem.kind]));
+  tall ? [registered && strip(summary, 6), h('span', {}, facts[0] ?? 'no callers')] : problem && mark(MARKS[condition]));
 }
 
 // Returns the points [x, y] of an arrow from the caller to the called service.
@@ -204,12 +192,13 @@ const legend = calls => h('ul', {class: 'map-legend'},
     h('li', {}, symbol('would_be_refused', 'cross', CROSS), 'Would be refused if access rules were enforced'),
     h('li', {}, symbol('refused', 'cross', CROSS), 'Refused'),
   ],
-  h('li', {}, h('i', {class: 'box unhealthy'}), 'Down, or calls to it are failing'),
-  h('li', {}, h('i', {class: 'box warning'}), 'Has a failing or unhealthy instance'),
+  h('li', {}, h('i', {class: 'box down'}), 'Down'),
+  h('li', {}, h('i', {class: 'box degraded'}), 'Degraded'),
+  h('li', {}, h('i', {class: 'box unknown'}), 'Unknown, or in maintenance'),
   h('li', {}, h('i', {class: 'box unregistered'}), 'Not registered'));
 
 function unconnected(names) {
-  const {bad = [], good = []} = Object.groupBy(names.sort(compareNames), name => problemOf(name) ? 'bad' : 'good');
+  const {bad = [], good = []} = Object.groupBy(names.sort(compareNames), name => MARKS[summaryOf(name).condition] ? 'bad' : 'good');
   return names.length > 0 && h('section', {class: 'unconnected'},
     h('h2', {}, 'Services without reported calls'),
     h('ul', {},

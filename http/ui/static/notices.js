@@ -2,6 +2,7 @@
 
 import {now} from './api.js';
 import {command, href, link, mark, message} from './components.js';
+import {conditionsError} from './conditions.js';
 import {h} from './dom.js';
 import {count, duration, exactClock, list, number, sentence} from './format.js';
 import {
@@ -31,10 +32,10 @@ function shownState() {
 export function notice(viewName) {
   const cluster = pollCluster().data;
   if (nodeIsDown()) {
-    return banner(`${nodeName()} is not responding.`, state.services && `${shownState()} This page is no longer updating.`,
+    return banner(`${nodeName()} is not responding.`, state.hasServices && `${shownState()} This page is no longer updating.`,
       'This page will reconnect when the node is back. Other nodes may still be available.', openOn(otherNodes()));
   }
-  if (!state.services || !cluster || viewName === 'cluster') return null;
+  if (!state.hasServices || !cluster || viewName === 'cluster') return null;
   const seeCluster = h('a', {class: 'button', href: href('cluster')}, 'View cluster');
   if (hasNoLeader()) {
     const since = cluster.leader_since;
@@ -131,6 +132,14 @@ export function noPermission(what, missing = {permission: 'read'}) {
     h('p', {}, 'To request access, send the following to a cluster operator:'),
     command(`${name} needs ${describePermission(missing)}`),
     h('p', {}, link('Back to services', href('services'))));
+}
+
+/** Says why the page has no conditions. A notice already does if the node is down. */
+export function conditionsWarning() {
+  const error = !nodeIsDown() && conditionsError();
+  if (!error) return null;
+  const reason = error.status === 404 ? 'A node runs an older release that does not report them. Finish the upgrade.' : sentence(error.message);
+  return h('p', {key: 'conditions', class: 'caution'}, 'The conditions of the services could not be loaded. ', reason);
 }
 
 /** Warns that failing calls may be unknown to the page. */

@@ -1,7 +1,7 @@
 // The policy of a service, and the share of the calls that it gives each version.
 
 import {definitions} from './components.js';
-import {isAvailable} from './diagnosis.js';
+import {answerFor} from './conditions.js';
 import {h} from './dom.js';
 import {compareNames, list} from './format.js';
 import {state} from './state.js';
@@ -9,37 +9,8 @@ import {state} from './state.js';
 /** Returns the versions that a service with automatic rollouts remembers, as {version, state, cap}, the latest last. */
 export const rolloutsOf = name => state.policies.get(name)?.rollouts ?? [];
 
-/**
- * Returns the shares that callers follow, as a Map from version to percent. It is empty if there are none. For
- * automatic rollouts, it computes them like Rollouts.Split in the package registry.
- */
-export function splitOf(name) {
-  const split = new Map(Object.entries(state.policies.get(name)?.split ?? {}));
-  const unaccepted = rolloutsOf(name).filter(rollout => !isAccepted(rollout));
-  if (!unaccepted.length) return split;
-  const all = [...state.services.get(name)?.instances.values() ?? []];
-  const available = all.filter(isAvailable);
-  const scale = scaleOf(all);
-  const weightOf = instances => instances.reduce((sum, i) => sum + i.weight * (isFromConsul(i) ? scale : 1), 0);
-  const byVersion = Map.groupBy(available, ({metadata}) => unaccepted.find(r => r.version === metadata?.version));
-  const baseline = weightOf(byVersion.get(undefined) ?? []);
-  byVersion.delete(undefined);
-  for (const [rollout, instances] of byVersion) {
-    const fair = Math.floor(100 * 100 * weightOf(instances) / (weightOf(instances) + baseline)) / 100;
-    const limit = baseline > 0 && rollout.cap || 100;
-    split.set(rollout.version, rollout.state === 'running' ? Math.min(fair, limit) : 0);
-  }
-  return split;
-}
-
-const isFromConsul = ({consul_api: consulAPI, metadata}) => consulAPI || metadata?.['muster.owner']?.startsWith('consul:');
-
-// Returns the factor for the weights of the instances from Consul, like ScaleOf in the package weight.
-function scaleOf(instances) {
-  const others = instances.filter(instance => !isFromConsul(instance));
-  if (!others.length || instances.filter(isFromConsul).some(({weight}) => weight !== 1)) return 1;
-  return Math.round(others.reduce((sum, {weight}) => sum + weight, 0) / others.length);
-}
+/** Returns the shares that callers follow, as a Map from version to percent. It is empty if there are none. */
+export const splitOf = name => new Map(Object.entries(answerFor(name).split ?? {}));
 
 const isAccepted = rollout => rollout.state === 'promoted' || rollout.state === 'skipped';
 

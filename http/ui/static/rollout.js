@@ -28,15 +28,14 @@ const ACTIONS = {
   },
 };
 
-const MIN_EXCESS = 0.01; // of failures that are shown in red; the leader has the same limit
-
 /** Returns a badge such as "2.4 at 5%", or null. A verdict is shown while it is among the events of the last day. */
 export function rolloutBadge(name) {
   const {version, state} = rolloutsOf(name).at(-1) ?? {};
   const isVerdict = ({service, rollout}) => service === name && rollout?.version === version && rollout.stage === state;
   const isRecent = () => pollEvents(PERIODS.day).data?.events.some(event => event.transitions.some(isVerdict));
   if (!state || (state !== 'running' && !isRecent())) return null;
-  const text = `${version} ${VERDICTS[state] ?? `at ${splitOf(name).get(version) ?? 0}%`}`;
+  const share = splitOf(name).get(version);
+  const text = `${version} ${VERDICTS[state] ?? (share === undefined ? 'rolling out' : `at ${share}%`)}`;
   return h('span', {class: 'rollout-badge ' + state, title: 'Rollout: ' + text},
     h('span', {class: 'sr-only'}, 'rollout: '), text);
 }
@@ -73,7 +72,7 @@ export function rolloutOf(view, {name, available}) {
     warning && h('p', {class: 'caution'}, sentence(warning)),
     h('div', {key: 'body', class: 'rollout-body'},
       isRunning && h('div', {}, shareBar(splitOf(name), rollout.version, available), progress && steps(progress)),
-      (sides?.canary || sides?.baseline) && h('div', {class: 'rollout-figures'}, figures(rollout.version, sides))),
+      (sides?.canary || sides?.baseline) && h('div', {class: 'rollout-figures'}, figures(rollout, sides))),
     data && controls(view, data));
 }
 
@@ -114,7 +113,8 @@ function controls(view, {service, version, state, id, started_at: startedAt}) {
 }
 
 function shareBar(split, canary, available) {
-  const share = split.get(canary) ?? 0;
+  if (!split.has(canary)) return null;
+  const share = split.get(canary);
   const versions = distinct(available.map(instance => instance.metadata?.version ?? '')).sort(compareNames);
   const baseline = versions.filter(version => !split.has(version)).map(versionName);
   return [
@@ -138,12 +138,12 @@ function steps({step}) {
 // A reason leaves out a side whose figures are all 0.
 const NO_FIGURES = {calls: 0, failed: 0, stalled: 0, client_errors: 0, crashes: 0, median: '0s', p90: '0s'};
 
-function figures(version, {canary = NO_FIGURES, baseline = NO_FIGURES}) {
+function figures({version, state}, {canary = NO_FIGURES, baseline = NO_FIGURES}) {
   const latency = text => parseDuration(text) ? `${figure(parseDuration(text))} ms` : '–';
   function row(name, side, other) {
     const share = field => side.calls ? percent(side[field] / side.calls) : '–';
-    const isWorse = field => side[field] / side.calls >= other[field] / Math.max(other.calls, 1) + MIN_EXCESS;
-    const compared = field => h('span', {class: isWorse(field) && 'error'}, share(field));
+    const isWorse = field => side[field] / side.calls > other[field] / Math.max(other.calls, 1);
+    const compared = field => h('span', {class: state === 'rolled_back' && isWorse(field) && 'error'}, share(field));
     const cells = [
       number(side.calls), compared('failed'), compared('stalled'), share('client_errors'),
       latency(side.median), latency(side.p90), number(side.crashes),

@@ -6,19 +6,16 @@ import {
   CONDITION_WORDS, age, availability, button, columnHead, definitions, groupRow, hostPort, href, link, mark, onFirstClick,
   searchField, searchText, searchWords, serviceLink, tagList,
 } from './components.js';
-import {
-  CONDITIONS, causesOf, conditionOf, conditionSince, describeFailing, describeServedFrom, earliest, failedShare, failures,
-  hasAddress, ids, isAvailable, isUnresponsive, outages, placeOf, sourceOf, summarizeAll, summaryOf,
-} from './diagnosis.js';
+import {SERVICE_CONDITIONS} from './conditions.js';
+import {CONDITIONS, conditionOf, conditionSince, earliest, hasAddress, ids, isAvailable, sourceOf, summaryOf} from './diagnosis.js';
 import {h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {feed} from './feed.js';
 import {
-  HOUR, MINUTE, SECOND, clock, compareNames, count, duration, exactClock, list, number, parseDuration, percent, shellArguments,
-  subject,
+  HOUR, MINUTE, SECOND, clock, compareNames, count, distinct, duration, exactClock, list, number, parseDuration, shellArguments,
 } from './format.js';
-import {callsWarning, noPermission} from './notices.js';
+import {callsWarning, conditionsWarning, noPermission} from './notices.js';
 import {servicePlots} from './plots.js';
-import {policyOf} from './policy.js';
+import {policyOf, versionName} from './policy.js';
 import {retryOf, rolloutOf} from './rollout.js';
 import {calls, callsTo, hasNoLeader, historyOf, may, nodeIsDown, poll, state} from './state.js';
 import {failedTries, triesOf} from './tries.js';
@@ -36,16 +33,18 @@ export function service(view, name) {
   const history = historyOf(name);
   const summary = summaryOf(name);
   const registered = summary.all.length > 0;
+  const isKnown = summary.condition !== 'absent';
   view.actions ??= new Map(); // by instance
   const edited = summary.instances.get(view.form?.id);
   const isDone = edited?.maintenance.enabled && !view.actions.get(edited.id)?.isPending; // A write can succeed after its timeout.
   if (!edited || isDone) view.form = null;
   return h('div', {class: 'page split'},
     h('section', {},
-      h('h1', {}, registered || summary.failingCalls ? headline(summary) : `Service “${name}” not found.`),
+      h('h1', {}, isKnown ? headline(summary) : `Service “${name}” not found.`),
       h('p', {class: 'lead'},
-        registered ? explanation(summary) : 'Nothing is registered under that name. This page will update when an instance registers.'),
-      callsTo(name) && failedTries([callsTo(name)]),
+        isKnown ? explanation(summary) : 'Nothing is registered under that name. This page will update when an instance registers.'),
+      failedTries([summary]),
+      conditionsWarning(),
       callsWarning(),
       retryOf(view, name),
       rolloutOf(view, summary),
@@ -63,55 +62,27 @@ export function service(view, name) {
 
 // The summary in words
 
-function headline({label, all, available, failing, failingCalls, failingVersion}) {
-  let trouble = failing.length > 0 && `${count(failing.length, 'instance')} failing`;
-  if (failingVersion) trouble = `version ${failingVersion.version} failing`;
-  else if (failingCalls) trouble = failedShare(failingCalls);
-  if (trouble) {
-    const lost = available.length < all.length && `, ${number(available.length)} of ${count(all.length, 'instance')} available`;
-    return [label, ' ', h('span', {class: 'none'}, trouble), h('span', {}, lost)];
-  }
+function headline({label, condition, all, available}) {
   const share = available.length === all.length && all.length > 1 ? 'all' : `${number(available.length)} of`;
-  return [label, ' ', h('span', {class: !available.length && 'none'}, `${share} ${count(all.length, 'instance')} available`)];
+  const instances = all.length ? `${share} ${count(all.length, 'instance')} available` : 'no instances';
+  const verdict = condition === 'unknown' ? 'has an unknown condition' : `is ${CONDITION_WORDS[condition] ?? condition}`;
+  return [label, ' ', h('span', {class: condition}, verdict), h('span', {}, ', ', instances)];
 }
 
 const callersOf = name => calls().filter(call => call.to === name).map(call => call.from);
 
-function explanation(summary) {
-  const {name, available, failing, failingCalls, failingVersion, unhealthy, unknown, preserved, maintenance, changed} = summary;
-  const sentences = describeFailing(summary, {capitalize: true}).map(text => text + '.');
-  const causes = failingCalls ? causesOf(failingCalls) : [];
-  if (causes.length && !sentences.length) sentences.push(`Failure causes: ${causes.join(', ')}.`);
-  if (summary.servedFrom) sentences.unshift(`This service has been ${describeServedFrom(summary.servedFrom)}.`);
-  const headlineHasNoShare = failingVersion || (failing.length && !failingCalls);
-  if (headlineHasNoShare) sentences.push(`Overall, ${percent(callsTo(name).failed_ratio)} of calls are failing after retries.`);
-  const unresponsiveZones = new Set(preserved.map(instance => instance.zone));
-  const takenOut = new Set(unhealthy.filter(instance => unresponsiveZones.has(instance.zone) && isUnresponsive(instance)));
-  if (preserved.length) {
-    const unresponsive = [...preserved, ...takenOut];
-    sentences.push(`${count(unresponsive.length, 'instance')}${placeOf(unresponsive)} stopped responding at the same time.`,
-      'This looks like a network failure rather than a problem with the instances,',
-      `so Muster marked ${number(takenOut.size)} as unhealthy and kept ${number(preserved.length)} in rotation. Check the network first.`);
+function explanation({name, condition, answer, available, changed}) {
+  if (!answer.message) {
+    const [lastChange] = historyOf(name).transitions; // The history includes removed instances.
+    return `The last change was at ${exactClock(Math.max(changed, lastChange?.time ?? 0))}.`;
   }
-  for (const {verbs: [one, many], instances, place} of failures(unhealthy.filter(instance => !takenOut.has(instance)))) {
-    const what = subject(ids(instances), `${place} ${one}`.trim(), `${place} ${many}`.trim());
-    sentences.push(`${what} (since ${exactClock(earliest(instances))}).`);
-  }
-  const machines = outages(summarizeAll(), 'address');
-  const machine = unhealthy.find(instance => machines.has(instance.address))?.address;
-  if (machine) sentences.push(`All other instances at ${machine} are also down. Check that machine.`);
-  if (unknown.length) sentences.push(`${subject(ids(unknown), 'has', 'have')} an unknown status.`);
-  if (maintenance.length) {
-    const reason = maintenance.length === 1 && maintenance[0].maintenance.reason;
-    sentences.push(`${subject(ids(maintenance), 'is', 'are')} in maintenance${reason ? ': ' + reason : ''}.`);
-  }
-  if (!available.length) {
-    const callers = list(callersOf(name)).join('');
-    sentences.push(`Restore an instance or start a new one. Until then, every call${callers && ' from ' + callers} will fail.`);
-  }
-  const [lastChange] = historyOf(name).transitions; // The history includes removed instances.
-  const latest = Math.max(changed, lastChange?.time ?? 0);
-  return sentences.join(' ') || `The last change was at ${exactClock(latest)}.`;
+  const callers = list(callersOf(name)).join('');
+  return [
+    SERVICE_CONDITIONS[condition], answer.since && ` since ${exactClock(answer.since)}`, `: ${answer.message}.`,
+    answer.caused_by && [' Check ', list(answer.caused_by.map(serviceLink)), '.'],
+    condition === 'down' && !available.length &&
+      ` Restore an instance or start a new one. Until then, every call${callers && ' from ' + callers} will fail.`,
+  ];
 }
 
 function relations(name) {
@@ -223,8 +194,7 @@ function row(view, instance, hour) {
       tagList(instance.tags)))),
     h('td', {class: 'hour'}, hour),
     h('td', {class: 'now'},
-      h('b', {}, CONDITION_WORDS[condition]), ' ',
-      condition === 'failing' ? `with ${instance.failsWith}` : h('span', {}, age(conditionSince(instance))),
+      h('b', {}, CONDITION_WORDS[condition]), ' ', causeOrAge(instance, condition),
       condition === 'unhealthy' && h('span', {}, ', receiving no traffic'),
       h('span', {class: 'output'}, evidence(instance))),
     h('td', {class: 'num weight'}, weight),
@@ -232,6 +202,19 @@ function row(view, instance, hour) {
       lease ? duration(parseDuration(lease.ttl)) : h('span', {}, 'none'),
       instance.expired && h('span', {}, expiry(lease))),
     h('td', {class: 'num'}, maintenanceSwitch(view, instance)));
+}
+
+const IDLE_REASONS = {
+  rejected: 'its version was rejected',
+  no_share: 'the split gives its version 0%',
+  stale: 'a newer instance has its address and port',
+  no_identity: 'it has no identity for mutual TLS',
+};
+
+function causeOrAge(instance, condition) {
+  if (condition === 'failing') return `with ${instance.failsWith}`;
+  if (condition === 'idle') return `because ${IDLE_REASONS[instance.idleReason] ?? 'the policy excludes it'}`;
+  return h('span', {}, age(conditionSince(instance)));
 }
 
 // An id often is the address, or contains it.
@@ -264,7 +247,7 @@ function evidence({maintenance, expired, failing_host_check: hostCheck, lease, r
   if (maintenance.host) return `inherited from host ${maintenance.host}` + (maintenance.reason ? ': ' + maintenance.reason : '');
   if (maintenance.enabled) return maintenance.reason;
   const worstFirst = checks.toSorted((a, b) => CONDITIONS.indexOf(a.status) - CONDITIONS.indexOf(b.status));
-  const outputOf = check => check.preserved ? 'check timed out, but the instance is kept in rotation' : explain(check) ?? check.status;
+  const outputOf = check => check.preserved ? 'timed out, but kept in rotation because a network problem is suspected' : explain(check) ?? check.status;
   const results = [...Map.groupBy(worstFirst, outputOf)]
     .map(([output, same]) => `${list(same.map(check => check.name)).join('')}: ${output}`);
   const hostFailure = hostCheck && `host check ${hostCheck} is not passing`;
@@ -321,7 +304,7 @@ function axisLabels({begin, end, span, step, ticks, x}) {
 function periods(instance, history, end) {
   const transitions = byInstance(history.transitions).get(instance.id) ?? [];
   const past = transitions.map((t, n) => periodsBefore(t, transitions[n + 1], history));
-  const byChecks = {...instance, failsWith: null}; // Reports do not say since when an instance fails.
+  const byChecks = {...instance, failsWith: null, idleReason: null}; // The node does not say since when these hold.
   const since = conditionSince(byChecks);
   return [...past.reverse().flat(), [instance.since, since, 'healthy'], [since, end, conditionOf(byChecks)]];
 }
@@ -392,10 +375,19 @@ function maintenanceForm(view, summary, instance) {
     h('p', {id: 'effect'}, effectOfMaintenance(summary, instance), ' The process itself is not stopped.'));
 }
 
-function effectOfMaintenance({name, available}, instance) {
+function effectOfMaintenance({name, answer, available, idle}, instance) {
+  const warning = text => h('b', {class: 'error'}, text);
   const others = available.filter(other => other !== instance);
+  if (answer.isMissing) return warning('The page cannot tell which other instances receive traffic.');
   if (!isAvailable(instance)) return 'This instance is already out of rotation. Maintenance keeps it out even if it recovers.';
-  if (!others.length) return `This is the last available instance. Calls will fail unless ${name} can fail over to another site.`;
+  const fallback = reason => list(distinct(idle.filter(i => i.idleReason === reason).map(i => versionName(versionOf(i))))).join('');
+  if (!others.length) {
+    let effect = `Calls will fail unless ${name} can fail over to another site.`;
+    if (fallback('no_share')) effect = `Only a version with a share of 0% would remain (${fallback('no_share')}), and get the calls.`;
+    else if (fallback('rejected')) effect = `Only a rejected version would remain (${fallback('rejected')}), and get the calls.`;
+    return warning('This is the last available instance. ' + effect);
+  }
+  if (others.every(other => other.failsWith)) return warning('Calls to all other available instances are failing.');
   if (instance.zone && !others.some(other => other.zone === instance.zone)) {
     return `No other instance in ${instance.zone} is available. Traffic will go to other zones.`;
   }

@@ -5,18 +5,21 @@ import {memoize, redraw} from './dom.js';
 import {MINUTE, SECOND, duration, parseDuration} from './format.js';
 
 const MAX_TRANSITIONS = 5000; // in a history
-const MAX_LIVE_AGE = 5 * SECOND; // of data that counts as live
+export const MAX_LIVE_AGE = 5 * SECOND; // of data that counts as live
 const RESUME_DELAY = 2 * SECOND; // for which the watch may be behind its node
 export const OUTPUT_INTERVAL = 10 * SECOND; // between two calls of refreshOutputs
 
 export const state = {
-  services: null, // by name; null before the first response. A changed service is a new object {name, instances}.
+  hasServices: false, // until the first response
+  services: new Map(), // by name. A changed service is a new object {name, instances}.
   policies: new Map(), // by service, for those with instances
   watching: false,
   watchError: null,
   node: null, // name of the node that serves the watch. Behind a load balancer, other requests reach other nodes.
   cluster: null, // id of that node's cluster
   index: 0, // of the last event
+  changeIndex: 0, // of the last event that may have changed a condition
+  cameOrWent: new Map(), // the index at which a service got its first instance or lost its last, until the conditions are that new
   confirmedAt: 0, // when the services were last known to be up to date
 };
 
@@ -28,18 +31,19 @@ const polls = new Map();
  * Returns {data, error} for a path of the API, and reads the path again in the background if the interval has passed.
  * After an error, data is the last good response. The page is drawn every second, so it polls exactly what it shows.
  */
-export function poll(path, interval, onData) {
+export function poll(path, interval) {
   if (!polls.has(path)) polls.set(path, {due: 0});
   const entry = polls.get(path);
-  if (performance.now() >= entry.due) refresh(entry, path, interval, onData);
+  if (performance.now() >= entry.due) refresh(entry, path, interval);
   return entry;
 }
 
-async function refresh(entry, path, interval, onData) {
+/** Reads a path into an entry {data, error, due}. The interval lasts from the response until the entry is due again. */
+export async function refresh(entry, path, interval, onData = data => data) {
   entry.due = Infinity;
   try {
     Object.assign(entry, {data: await read(path), error: null});
-    onData?.(entry.data);
+    onData(entry.data);
   } catch (error) {
     entry.error = error;
     if (error.status === 401) me.due = 0;
@@ -116,11 +120,12 @@ export function may(permission, service) {
 // Recent calls
 
 export const CALLS_PATH = 'calls?window=1m';
-const MANY_SERVICES = 100; // With more, the response is large, so it is read less often.
+const MANY_SERVICES = 100; // With more, requests about all services are expensive, so they are sent less often.
 
-export const pollCalls = () => poll(CALLS_PATH, (state.services?.size > MANY_SERVICES ? 5 : 2) * SECOND);
+export const hasManyServices = () => state.services.size > MANY_SERVICES;
+
+export const pollCalls = () => poll(CALLS_PATH, (hasManyServices() ? 5 : 2) * SECOND);
 export const calls = () => pollCalls().data?.calls ?? [];
-export const calledServices = () => pollCalls().data?.services ?? [];
 
 const byService = memoize(({services}) => new Map(services.map(totals => [totals.service, totals])));
 
@@ -246,7 +251,7 @@ export function historyOf(service) {
 export async function watchServices(signal) {
   while (!signal.aborted) {
     let failure = new Error('the node closed the watch');
-    state.watching = false;
+    Object.assign(state, {watching: false, changeIndex: 0}); // The address may now belong to another cluster.
     connection.awaited = null;
     try {
       do await follow(signal); while (connection.end.signal.aborted);
@@ -298,10 +303,11 @@ export async function refreshOutputs() {
 }
 
 function apply({event, data}) {
+  if (event !== 'bookmark') state.changeIndex = state.index;
   switch (event) {
     case 'reset':
-      state.services = new Map();
-      state.policies.clear();
+      state.hasServices = true;
+      [state.services, state.policies, state.cameOrWent].forEach(byName => byName.clear());
       Object.values(histories).forEach(history => history?.reload());
       break;
     case 'snapshot':
@@ -321,6 +327,12 @@ function apply({event, data}) {
 function setService(name, instances, upserted, removed) {
   for (const id of removed) instances.delete(id);
   for (const instance of upserted) instances.set(instance.id, {...instance, since: Date.parse(instance.status_since)});
-  if (instances.size) state.services.set(name, {name, instances});
-  else [state.services, state.policies].forEach(byName => byName.delete(name));
+  if (instances.size) {
+    const firstIndex = () => upserted.reduce((index, instance) => Math.min(index, instance.create_index), state.index);
+    if (!state.services.has(name)) state.cameOrWent.set(name, firstIndex());
+    state.services.set(name, {name, instances});
+  } else {
+    if (state.services.delete(name)) state.cameOrWent.set(name, state.index);
+    state.policies.delete(name);
+  }
 }

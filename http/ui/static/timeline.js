@@ -21,7 +21,7 @@ const RIGHT = WIDTH - 6;
 const ROW_HEIGHT = 20;
 const MIN_SPAN_WIDTH = 4;
 const TARGET_MARGIN = 6; // around a mark, for the pointer
-const NOW_WIDTH = 58; // in which the label of a tick would touch "now"
+const NOW_WIDTH = 66; // in which the label of a tick would touch "now"
 const QUARTER = 15 * MINUTE; // Every time zone is a multiple of it.
 
 /** Draws the data of pollEvents. A click on a mark calls show with its event. The keyboard reaches the same events in the list. */

@@ -1,29 +1,29 @@
 // The tries of the calls to a service: by result, by version, and the instances at which they failed.
 
 import {columnHead, serviceLink} from './components.js';
-import {FAILED_RESULTS, isAvailable, isFailing, summaryOf} from './diagnosis.js';
+import {isFailing} from './diagnosis.js';
 import {h} from './dom.js';
 import {compareNames, figure, list, number, parseDuration, percent} from './format.js';
 import {shareText, splitOf, versionName} from './policy.js';
-import {callsTo, callsWindow, state} from './state.js';
+import {callsTo, callsWindow} from './state.js';
 
+const FAILED_RESULTS = {
+  '5xx': 'status 5xx', '429': 'status 429', 'refused': 'connection failed', 'broken': 'broken connection', 'timeout': 'timeout',
+  'no_instance': 'no instance available',
+};
 const RESULTS = {'success': 'success', '4xx': 'status 4xx', ...FAILED_RESULTS};
 
 /**
- * Names available instances that have failed tries, but do not count as failing. Callers avoid an instance after its first failure,
- * so the second one can take a minute.
+ * Names the instances that have failed tries. Callers avoid an instance after its first failure, so it can take a minute until it
+ * counts as failing. By default, it omits those that the message of their service covers.
  */
-export function failedTries(services) {
-  const suspects = services.flatMap(({service, instances}) => instances.map(failures => ({service, ...failures})))
-    .filter(({service, id, failing}) => {
-      const instance = state.services.get(service)?.instances.get(id);
-      if (failing || !instance || !isAvailable(instance)) return false;
-      const {failingVersion} = summaryOf(service); // It is named as a whole.
-      return !failingVersion || instance.metadata?.version !== failingVersion.version;
-    })
-    .sort((a, b) => b.failed_tries - a.failed_tries);
-  const names = suspects.map(({service, id, cause}) => [`${id} of `, serviceLink(service), ` (${cause})`]);
-  return names.length > 0 && h('p', {key: 'tries', class: 'caution'}, `Failed tries in the last ${callsWindow()}: `, list(names, 4), '.');
+export function failedTries(summaries, {includeFailing = false} = {}) {
+  const names = summaries.filter(({answer}) => answer.failed_tries)
+    .flatMap(({name, answer}) => answer.failed_tries.map(tries => ({name, ...tries, isCovered: tries.failing || answer.failing_version})))
+    .filter(({isCovered}) => includeFailing || !isCovered)
+    .sort((a, b) => b.failed_tries - a.failed_tries)
+    .map(({name, id, cause}) => [`${id} of `, serviceLink(name), ` (${cause})`]);
+  return names.length > 0 && h('p', {key: 'tries', class: 'caution'}, 'Recently failed tries: ', list(names, 4), '.');
 }
 
 /** The section for the page of a service, or null if no caller has reported tries. */
