@@ -25,7 +25,7 @@ declare -A debian=(
 	[busybox]=busybox-static [chromium]='chromium fonts-dejavu-core' [dig]=bind9-dnsutils [dnsmasq]=dnsmasq-base [ip]=iproute2
 	[mariadb]=mariadb-client-core [mariadbd]=mariadb-server-core [mkfs.ext4]=e2fsprogs [nft]=nftables
 	[pg_ctlcluster]=postgresql [apt-ftparchive]=apt-utils [ssh-keygen]=openssh-client [systemd-nspawn]=systemd-container
-	[ansible-playbook]=ansible-core [javac]=default-jdk-headless [php]=php-cli [pkill]=procps
+	[ansible-playbook]=ansible-core [javac]=default-jdk-headless [php]=php-cli [pkill]=procps [certutil]=libnss3-tools
 )
 
 present() {
