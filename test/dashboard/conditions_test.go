@@ -80,23 +80,25 @@ func TestMissingAnswerIsUnknown(t *testing.T) {
 	node := startNode(t)
 	register(t, node, instances("payments", 2)...)
 	reportSteadyCalls(t, node, "web", "payments", 5*time.Minute, 20, 0)
+	badGateway := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }
 	for name, c := range map[string]struct {
 		fail    http.HandlerFunc
 		warning string
 	}{
 		"an older release": {http.NotFound, "Finish the upgrade"},
-		"an error":         {func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusBadGateway) }, "502"},
+		"an error":         {badGateway, "502"},
 		"no response":      {func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }, "timed out"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBrowser(t)
 			var works atomic.Bool
-			b.open(intercept(t, node, api.PathConditions, func(w http.ResponseWriter, r *http.Request, next http.Handler) {
+			respond := func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 				if !works.Load() {
 					next = c.fail
 				}
 				next.ServeHTTP(w, r)
-			}))
+			}
+			b.open(intercept(t, node, api.PathConditions, respond))
 			headlines := b.record("h1")
 			b.await(".caution", "^The conditions of the services could not be loaded.*"+c.warning)
 			b.await(".tabs", "Unknown 1 In maintenance 0 Working 0$")

@@ -72,7 +72,8 @@ func TestBadVersionOfTheDemoIsBlamedThroughout(t *testing.T) {
 	b.await(".rollout-badge", "rolled back")
 	testutil.Eventually(t, 2*timeout, func() error { // The failures leave the window after a minute.
 		time.Sleep(time.Second)
-		if headline := eval[string](b, "document.querySelector('h1').innerText"); !strings.HasPrefix(headline, "All 8") {
+		headline := eval[string](b, "document.querySelector('h1').innerText")
+		if !strings.HasPrefix(headline, "All 8") {
 			return fmt.Errorf("the headline is %q, want all services to work again", headline)
 		}
 		return nil
