@@ -7,14 +7,16 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
-	"github.com/musterhq/muster/api/callreport"
 )
 
 // maxQueriedServices limits the names in a query. With more, it selects all services.
 const maxQueriedServices = 200
 
 // Counts is a number of calls, and the part of them that has failed.
-type Counts struct{ Calls, Failed float64 }
+type Counts struct {
+	Calls, Failed float64
+	LastFailure   time.Duration // since the last report of a failure arrived
+}
 
 // FailedRatio returns the share of the calls that have failed, or 0 without calls.
 func (c Counts) FailedRatio() float64 {
@@ -39,9 +41,7 @@ type Called struct {
 	FailedTries float64
 	Callees     map[string]Counts // the calls that the service has made, by the called service
 
-	// The ages of the first and the last report with a failed try, from the beginning of the first
-	// one's period and from the end of the last one's.
-	FirstFailure, LastFailure time.Duration
+	FirstFailure time.Duration // since the period of the first report with a failed try began
 }
 
 // Failures describes the services that have had failed calls or tries within a window, and the
@@ -90,24 +90,24 @@ func (m *Monitor) Failures(ctx context.Context, window time.Duration, others []s
 }
 
 func describeCalled(service string, byKind map[kind][]*total, receives Discoverable) *Called {
-	var calls sum
+	var calls, failedTries total
 	for _, t := range byKind[kindCalls] {
-		calls.add(&t.sum, 1)
+		calls.merge(t)
 	}
-	c := &Called{Counts: Counts{Calls: calls.Count, Failed: calls.Failed}, Callees: map[string]Counts{}}
-	if calls.Count == 0 {
-		return c
-	}
-	c.Tries = summarizeService(service, calls.stats(0), byKind, receives)
-	failed := total{Newest: callreport.Window}
 	for _, t := range byKind[kindTries] {
 		if t.Failed > 0 {
-			failed.merge(t)
+			failedTries.merge(t)
 		}
 	}
-	c.FailedTries = failed.Failed
-	c.FirstFailure = failed.Oldest
-	c.LastFailure = failed.Newest
+	c := &Called{
+		Counts:       Counts{Calls: calls.Count, Failed: calls.Failed, LastFailure: calls.LastFailure},
+		FailedTries:  failedTries.Failed,
+		Callees:      map[string]Counts{},
+		FirstFailure: failedTries.Oldest,
+	}
+	if calls.Count > 0 {
+		c.Tries = summarizeService(service, calls.stats(0), byKind, receives)
+	}
 	return c
 }
 

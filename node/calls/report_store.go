@@ -339,6 +339,7 @@ func (s *store) totals(q query) (totals []*total) {
 		t := &total{key: r.key, Newest: q.Window, Cause: r.cause, Failing: now.Before(r.failingUntil)}
 		for _, part := range r.slots {
 			if age := now.Sub(part.End); age < q.Window {
+				t.noteFailure(part.Failed, age)
 				t.add(&part.sum, 1)
 				t.Oldest = max(t.Oldest, now.Sub(part.Begin))
 				t.Newest = min(t.Newest, age)

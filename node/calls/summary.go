@@ -20,6 +20,10 @@ type total struct {
 	Oldest time.Duration `json:"oldest"` // since the earliest period began
 	Newest time.Duration `json:"newest"` // since the last report arrived
 
+	// LastFailure is the time since the last report with a failure arrived. It is 0 without failures,
+	// and from a node of release 0.1.
+	LastFailure time.Duration `json:"last_failure,omitempty"`
+
 	// Only totals of kindInstance have these fields.
 	Cause   string `json:"cause,omitempty"`
 	Failing bool   `json:"failing,omitempty"`
@@ -32,10 +36,19 @@ func (t *total) merge(other *total) {
 	if other.Newest < t.Newest {
 		t.Cause = other.Cause
 	}
+	t.noteFailure(other.Failed, other.LastFailure)
 	t.add(&other.sum, 1)
 	t.Oldest = max(t.Oldest, other.Oldest)
 	t.Newest = min(t.Newest, other.Newest)
 	t.Failing = t.Failing || other.Failing
+}
+
+// noteFailure updates LastFailure for a part that is about to be added.
+func (t *total) noteFailure(failed float64, age time.Duration) {
+	isLatest := t.Failed == 0 || age < t.LastFailure
+	if failed > 0 && isLatest {
+		t.LastFailure = age
+	}
 }
 
 // rate returns the calls per second in the time that the reports cover. The time after the last

@@ -96,19 +96,20 @@ func (s *service) blame(services map[string]*service, maySeeCall func(from, to s
 	s.Message = joinProblems(s.Message, describeCauses(s.CausedBy))
 }
 
+// skew is how far apart a service and its callers may report the same failures, measured from the
+// beginning of the first report's period.
+func (e *Evidence) skew() time.Duration { return 2*e.ReportInterval + reportDelay }
+
 // mayBePassingOn reports whether the failures of a service may have a cause that the reports do not
-// show at the moment. A service and its callers report at different times. So when failures begin,
-// its own report may still be due, and when they have ended, that report may leave the window first.
+// show yet, because its own report is still due, or all were lost with a node.
 func (e *Evidence) mayBePassingOn(s *service) bool {
-	if s.isOnlyCounted && s.Cause == api.CauseCallsFailing {
-		return !e.Reports.HasDropped // Otherwise, no report may ever tell more.
+	if s.isOnlyCounted && s.reported == nil {
+		return s.Cause == api.CauseCallsFailing && !e.Reports.HasDropped // Else no report may ever tell more.
 	}
 	if !s.failsInCalls() || len(s.reported.Callees) == 0 {
 		return false
 	}
-	skew := 2*e.ReportInterval + reportDelay // The first report of a failure already covers one interval.
-	isAtAnEdge := s.reported.FirstFailure < skew || s.reported.LastFailure > e.Window-skew
-	return isAtAnEdge && len(s.reported.Tries.Results) > 0 // Without tries, the times are unknown.
+	return s.reported.FailedTries > 0 && s.reported.FirstFailure < e.skew()
 }
 
 // byUrgency puts first a service that is down although it is needed, and then one whose failures

@@ -38,10 +38,12 @@ func TestTheCauseIsNamedFromTheFirstFailureToTheLast(t *testing.T) {
 						failed[n] = 0
 					}
 				}
-				switch first := c.list(condition.Query{}).CheckFirst; {
+				list := c.list(condition.Query{})
+				isTrouble := list.Counts[api.ConditionWorking] < 4
+				switch first := list.CheckFirst; {
 				case first == "payments":
 					named++
-				case first != "", second > begin+15 && second < end:
+				case first != "", second > begin+15 && isTrouble:
 					t.Fatalf("at %d s of a failure from %d to %d s: check %q first; phases %d",
 						second, begin, end, first, phases)
 				}

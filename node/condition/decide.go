@@ -90,7 +90,7 @@ func (e *Evidence) decide(name string, registered *catalog.Service, seesActivity
 		s.loss = e.Losses[name]
 		s.reported = e.Reports.Services[name]
 		s.hasFailedOver = !s.roster.copiedSince.IsZero() && isFailover(e.LatestFailover(name))
-		s.addCalls(e.Counted[name])
+		s.addCalls(e.Counted[name], e.Window-e.skew())
 	}
 
 	if s.Receiving == 0 {
@@ -115,7 +115,7 @@ func (s *service) callsFail() bool { return s.FailedRatio > 0 }
 
 func (s *service) decideWithoutReceivers() {
 	r := s.roster
-	isServing := r.onlyLacksHeartbeats() && s.counts.Calls > 0 && !s.callsFail()
+	isServing := r.onlyLacksHeartbeats() && s.counts.Calls > 0 && !api.IsFailing(s.counts.FailedRatio())
 	switch {
 	case r.instances > 0 && r.maintenance.count == r.instances:
 		s.set(api.ConditionMaintenance, api.CauseMaintenance, r.maintenance.last)
@@ -215,17 +215,20 @@ func (e *Evidence) isPlain(s *catalog.Service, seesActivity bool) bool {
 	return isSound && isCertain && !hasFailures && !isCrashLoop(e.Losses[s.Name()])
 }
 
-// addCalls sets the fields that describe failed calls and tries.
-func (s *service) addCalls(counted calls.Counts) {
+// addCalls sets the fields that describe failed calls and tries. Calls no longer count as failing if
+// none has failed for the time recovery. That is shorter than the window, so the reports that
+// explain a failure outlast it.
+func (s *service) addCalls(counted calls.Counts, recovery time.Duration) {
+	areFailing := func(c calls.Counts) bool { return api.IsFailing(c.FailedRatio()) && c.LastFailure < recovery }
 	if s.reported != nil {
 		s.counts = s.reported.Counts
 	}
-	if !api.IsFailing(s.counts.FailedRatio()) && counted.Failed > 0 {
+	if !areFailing(s.counts) && areFailing(counted) {
 		s.counts = counted
 		s.isOnlyCounted = true
 	}
-	if ratio := s.counts.FailedRatio(); api.IsFailing(ratio) {
-		s.FailedRatio = ratio
+	if areFailing(s.counts) {
+		s.FailedRatio = s.counts.FailedRatio()
 	}
 	if s.reported == nil || s.registered == nil {
 		return

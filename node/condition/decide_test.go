@@ -226,6 +226,16 @@ func TestFailuresThatRetriesHide(t *testing.T) {
 		c.want("shop", "degraded version_failing: version 2 has a failure rate of 100% per try (timeout)")
 		c.setPolicy(registry.Policy{Service: "shop", Split: registry.Split{"2": 0}})
 		c.want("shop", "working")
+
+		// Callers avoid the instance, so it has no more failed tries.
+		c.setPolicy(registry.Policy{Service: "shop"})
+		time.Sleep(2 * time.Minute)
+		r = calls("web", "shop", 100, 0)
+		r.Instances = []api.InstanceFailures{{ID: "b", Cause: "timeout", Failing: true}}
+		c.report(r, calls("shop", "bank", 100, 0))
+		if first := c.list(condition.Query{}).CheckFirst; first != "shop" {
+			t.Errorf("check %q first, want shop", first)
+		}
 	})
 }
 

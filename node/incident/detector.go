@@ -111,7 +111,11 @@ func (d *Detector) read(ctx context.Context, p periods) {
 			t.countRecovery(p.recovery)
 		}
 		if sum := sumOf(t.recent); sum.areFailing() {
-			recent.Failing[service] = calls.Counts{Calls: float64(sum.calls), Failed: float64(sum.failed)}
+			recent.Failing[service] = calls.Counts{
+				Calls:       float64(sum.calls),
+				Failed:      float64(sum.failed),
+				LastFailure: now.Sub(t.lastFailure()) + 2*readInterval, // at most, until the next reading
+			}
 		}
 		if t.isIdle() {
 			delete(d.trackers, service)

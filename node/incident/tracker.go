@@ -201,6 +201,16 @@ func (o *outage) isOver(recovery time.Duration) bool {
 	return o.healthy >= recovery || o.silent >= maxSilence
 }
 
+// lastFailure returns the time of the latest reading with a failed call within the window.
+func (t *tracker) lastFailure() (at time.Time) {
+	for _, r := range t.recent {
+		if r.failed > 0 {
+			at = r.at
+		}
+	}
+	return at
+}
+
 func (t *tracker) isIdle() bool { return t.outage == nil && len(t.recent) == 0 }
 
 // nextRecord returns what the history lacks, or nil. The record of a beginning has no causes yet.

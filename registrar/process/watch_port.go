@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"runtime"
 	"strconv"
 	"syscall"
-	"runtime"
 	"time"
 
 	"github.com/musterhq/muster/client"
