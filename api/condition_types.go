@@ -75,9 +75,32 @@ type ConditionList struct {
 	// and has a message. It is empty without trouble, and while the reports can't tell yet.
 	CheckFirst string `json:"check_first,omitempty"`
 
+	// FailedPlace is a machine or a zone that explains the trouble of several services, or nil. It is
+	// also nil in a list for one service.
+	FailedPlace *FailedPlace `json:"failed_place,omitempty"`
+
 	// Services is sorted by name. It includes services that are down and have no instance.
 	Services []ServiceCondition `json:"services"`
 }
+
+// FailedPlace is a machine or a zone in which instances of several services have failed, and no
+// instance is healthy.
+type FailedPlace struct {
+	Kind      PlaceKind `json:"kind"`
+	Name      string    `json:"name"` // the address or the zone
+	Services  int       `json:"services"`
+	Instances int       `json:"instances"`
+	Since     time.Time `json:"since"` // when the first one failed
+}
+
+// PlaceKind says what a [FailedPlace] is.
+type PlaceKind string
+
+// The kinds of places.
+const (
+	PlaceMachine PlaceKind = "machine"
+	PlaceZone    PlaceKind = "zone"
+)
 
 // ServiceCondition is the node's answer to the question whether a service is working.
 type ServiceCondition struct {

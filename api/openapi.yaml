@@ -2616,7 +2616,18 @@ components:
         check_first:
           $ref: '#/components/schemas/Name'
           description: The service that is most likely the cause of the trouble. Absent without trouble, and while the reports can't tell yet.
+        failed_place: {$ref: '#/components/schemas/FailedPlace'}
         services: {type: array, items: {$ref: '#/components/schemas/ServiceCondition'}}
+    FailedPlace:
+      type: object
+      description: A machine or a zone in which instances of several services have failed, and no instance is healthy.
+      required: [kind, name, services, instances, since]
+      properties:
+        kind: {type: string, enum: [machine, zone]}
+        name: {type: string, description: The address or the zone.}
+        services: {type: integer}
+        instances: {type: integer}
+        since: {$ref: '#/components/schemas/Time', description: When the first instance failed.}
     ServiceCondition:
       type: object
       required: [service, condition, instances, receiving]

@@ -11,6 +11,7 @@
 //   - decide.go gives each service its condition and its cause.
 //   - list.go does so for the services that a reader asks for.
 //   - check_first.go follows failures to the service from which they spread.
+//   - failed_place.go finds a machine or a zone that has failed as a whole.
 //   - messages.go says what is wrong in words.
 //
 // This package is part of the Muster server. It is not a stable API.

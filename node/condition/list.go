@@ -59,6 +59,9 @@ func (e *Evidence) List(q Query, reader Reader) api.ConditionList {
 	if first := e.traceFailures(decided, reader.MaySeeCall); isSelected(first) {
 		list.CheckFirst = first
 	}
+	if q.Service == "" {
+		list.FailedPlace = e.failedPlace(decided, reader.MayList)
+	}
 	list.Services = []api.ServiceCondition{}
 	for name, s := range decided {
 		if !isSelected(name) {

@@ -29,6 +29,7 @@ type roster struct {
 	lost, starting, maintenance group
 	expired                     int // the lost instances whose only fault is an expired lease
 
+	places      places
 	copiedSince time.Time // zero unless copies from other sites receive traffic
 	problems    []string  // for [api.ServiceCondition.Message]
 }
@@ -115,6 +116,8 @@ func newRoster(s *catalog.Service) *roster {
 			r.copiedSince = since
 		}
 	}
+	isSound := func(i *registry.Instance) bool { return i.Status == registry.Healthy && !i.Preserved() }
+	r.places = locate(slices.Concat(all.unhealthy, all.preserved), filter(slices.Collect(s.Instances()), isSound))
 	r.problems = r.describe(all)
 	return r
 }

@@ -155,11 +155,11 @@ func TestOutageIsExplained(t *testing.T) {
 
 	b.show("services")
 	b.await("h1", `^refunds is down\. 5 services are degraded\.$`)
-	b.await(".lead", `^Check refunds first: .* refusing connections at 127\.2\.0\.31`)
+	b.await(".lead", `^All 7 instances at 127\.2\.0\.31 have failed.*Check that machine first\.$`)
 	b.await(".services", "[23] instances are unresponsive but kept.* Working 1 timetable .* schema change")
 	b.await(".feed", `7 instances at 127\.2\.0\.31 became unhealthy`)
 	b.inspect("overview")
-	b.press("/127.2.0.31")
+	b.click(".lead button")
 	b.await(".tools .count", "^5 services$")
 
 	b.show("services/payments")

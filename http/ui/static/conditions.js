@@ -6,7 +6,7 @@ import {MAX_LIVE_AGE, hasManyServices, refresh, state} from './state.js';
 
 /**
  * @typedef {{service?: string, condition: string, message?: string}} Answer has the fields of a ServiceCondition of the API.
- * @typedef {{index: number, check_first?: string, services: Answer[]}} Answers
+ * @typedef {{index: number, check_first?: string, failed_place?: object, services: Answer[]}} Answers
  */
 
 /** The labels of the conditions of a service, the worst first. */
@@ -73,3 +73,6 @@ export const serviceNames = () =>
 
 /** Returns the name of the service that most likely causes the trouble, if the node can tell. */
 export const checkFirst = () => hasExpired() ? undefined : request.data?.check_first;
+
+/** Returns the machine or the zone that has failed as a whole, as a FailedPlace of the API, if there is one. */
+export const failedPlace = () => hasExpired() ? undefined : request.data?.failed_place;

@@ -5,9 +5,9 @@ import {
   age, button, columnHead, command, groupRow, haveCondition, href, legend, mark, message, rowLink, searchField, searchText,
   searchWords, serviceLink, strip, tagList, troubleOf,
 } from './components.js';
-import {SERVICE_CONDITIONS, areConditionsRecent, checkFirst} from './conditions.js';
+import {SERVICE_CONDITIONS, areConditionsRecent, checkFirst, failedPlace} from './conditions.js';
 import {summarizeAll, summaryOf} from './diagnosis.js';
-import {classes, h, isInUse, memoize} from './dom.js';
+import {classes, h, isInUse, memoize, redrawAndFocus} from './dom.js';
 import {feed, sinceYesterday} from './feed.js';
 import {MINUTE, clock, compareNames, count, distinct, duration, list, number, shellWord} from './format.js';
 import {callsWarning, conditionsWarning, readLimit} from './notices.js';
@@ -79,7 +79,7 @@ export function overview(view) {
   return h('div', {class: 'page split'},
     h('section', {},
       h('h1', {}, headline(all, groups)),
-      h('p', {class: 'lead'}, whereToLook(all, groups), ' ', readLimit()),
+      h('p', {class: 'lead'}, whereToLook(view, all, groups), ' ', readLimit()),
       failedTries(all),
       conditionsWarning(),
       plots && callsWarning(),
@@ -113,7 +113,19 @@ function headline(all, {working = [], maintenance}) {
   ];
 }
 
-function whereToLook(all, {down, degraded, unknown}) {
+function checkPlace(view, {kind, name, instances, since}) {
+  function show() {
+    view.search = name;
+    redrawAndFocus('#search');
+  }
+  return [
+    `All ${number(instances)} instances ${kind === 'zone' ? 'in' : 'at'} `, button(name, show, {class: 'inline'}),
+    ` have failed, starting at ${clock(since)}. Check that ${kind} first.`,
+  ];
+}
+
+function whereToLook(view, all, {down, degraded, unknown}) {
+  if (failedPlace()) return checkPlace(view, failedPlace());
   if (checkFirst()) {
     const {name, answer} = summaryOf(checkFirst());
     return ['Check ', serviceLink(name), ` first: ${answer.message}`, answer.since && ` (since ${clock(answer.since)})`, '.'];

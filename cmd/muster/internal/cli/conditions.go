@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/musterhq/muster/api"
@@ -25,6 +26,9 @@ func (p *Program) Conditions(ctx context.Context, service string) api.ConditionL
 		return api.ConditionList{}
 	}
 
+	if list.FailedPlace != nil {
+		p.Hintf("%s", DescribeFailedPlace(list.FailedPlace))
+	}
 	n := slices.IndexFunc(list.Services, func(s api.ServiceCondition) bool {
 		return s.Service == list.CheckFirst || (service != "" && s.Condition.IsTrouble())
 	})
@@ -32,6 +36,15 @@ func (p *Program) Conditions(ctx context.Context, service string) api.ConditionL
 		p.hintAbout(list.Services[n], list.Counts[api.ConditionDown]+list.Counts[api.ConditionDegraded])
 	}
 	return list
+}
+
+// DescribeFailedPlace returns, for example, "all 7 instances of 3 services in zone a have failed".
+func DescribeFailedPlace(p *api.FailedPlace) string {
+	where := "on machine "
+	if p.Kind == api.PlaceZone {
+		where = "in zone "
+	}
+	return fmt.Sprintf("all %d instances of %d services %s have failed", p.Instances, p.Services, where+escape.Line(p.Name))
 }
 
 // HintTrouble adds a hint if the service is down or degraded, or any service if the name is empty.

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/internal/escape"
 )
 
@@ -23,10 +24,14 @@ func (s *survey) checkInstances() findings {
 	if s.conditionsErr != nil {
 		return s.skipWithoutConditions()
 	}
-	f := s.showConditions("muster why %s", func(c api.ServiceCondition) bool {
+	var f findings
+	if place := s.conditions.FailedPlace; place != nil {
+		f.add(Warning, "", cli.DescribeFailedPlace(place), "Check that "+string(place.Kind)+" before the services.")
+	}
+	f = append(f, s.showConditions("muster why %s", func(c api.ServiceCondition) bool {
 		isShownElsewhere := c.Cause == api.CauseRejectedVersion || slices.Contains(callCauses, c.Cause)
 		return !isFine(c) && !isShownElsewhere
-	})
+	})...)
 	return f.orOK("every service has an instance that receives traffic, or is in maintenance")
 }
 
