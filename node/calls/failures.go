@@ -100,7 +100,9 @@ func describeCalled(service string, byKind map[kind][]*total, receives Discovera
 		}
 	}
 	c := &Called{
-		Counts:       Counts{Calls: calls.Count, Failed: calls.Failed, LastFailure: calls.LastFailure},
+		Calls:        calls.Count,
+		Failed:       calls.Failed,
+		LastFailure:  calls.LastFailure,
 		FailedTries:  failedTries.Failed,
 		Callees:      map[string]Counts{},
 		FirstFailure: failedTries.Oldest,

@@ -155,7 +155,8 @@ func TestRejectedVersion(t *testing.T) {
 			t.Errorf("got %+v, want a canary at 5%%", s)
 		}
 
-		c.must(c.leader.Propose(c.Context(), fsm.RolloutChange{Service: "shop", Version: "2", Action: api.RolloutAbort}))
+		abort := fsm.RolloutChange{Service: "shop", Version: "2", Action: api.RolloutAbort}
+		c.must(c.leader.Propose(c.Context(), abort))
 		s := c.want("shop", "working: new has a rejected version and gets no traffic")
 		if !slices.Equal(s.Receivers, []string{"old"}) || s.Idle["new"] != api.IdleRejected {
 			t.Errorf("got the receivers %q and the idle instances %q, want old and new", s.Receivers, s.Idle)
@@ -279,7 +280,9 @@ func TestFailuresOutliveTheNodeThatHasTheReports(t *testing.T) {
 		c.register("stock", "a")
 		c.report(calls("web", "shop", 100, 50))
 		time.Sleep(interval)
-		c.leader.Handle("traffic-calls", func(context.Context, []byte) ([]byte, error) { return nil, errors.New("busy") })
+		c.leader.Handle("traffic-calls", func(context.Context, []byte) ([]byte, error) {
+			return nil, errors.New("busy")
+		})
 		c.want("shop", "degraded calls_failing: 50% of calls failing")
 		c.want("stock", "unknown missing_reports: call reports are missing, because n1 did not respond")
 	})

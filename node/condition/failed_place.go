@@ -60,7 +60,7 @@ func locate(failed, sound []*registry.Instance) (p places) {
 func (e *Evidence) failedPlace(decided map[string]*service, mayList func(service string) bool) *api.FailedPlace {
 	failed := map[place]*api.FailedPlace{}
 	for _, s := range decided {
-		if !s.Condition.IsTrouble() {
+		if !s.Condition.IsTrouble() || s.Cause == api.CauseNoHeartbeats { // The latter still serve calls.
 			continue
 		}
 		for at, g := range s.roster.places.failed {

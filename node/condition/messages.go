@@ -178,7 +178,8 @@ func (s *service) describe() string {
 func (s *service) describeFailedTries() (problems []string) {
 	if s.FailingVersion != "" {
 		versions := s.reported.Tries.Versions
-		v := versions[slices.IndexFunc(versions, func(v api.VersionTries) bool { return v.Version == s.FailingVersion })]
+		fails := func(v api.VersionTries) bool { return v.Version == s.FailingVersion }
+		v := versions[slices.IndexFunc(versions, fails)]
 		problems = append(problems, fmt.Sprintf("version %s has a failure rate of %s per try%s",
 			v.Version, api.Percent(v.FailedRatio), inParentheses(mainFailure(v.Results))))
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/musterhq/muster/test/testcluster"
 )
 
-// After the loss of a node, each round records crashes while the command is between two reads, and then takes its node away.
+// After the loss of a node, each round records crashes while the command is between two reads, and then
+// takes its node away.
 func TestWhyFollowHasNoGapsOrDuplicates(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 3)

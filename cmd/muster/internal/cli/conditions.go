@@ -44,7 +44,8 @@ func DescribeFailedPlace(p *api.FailedPlace) string {
 	if p.Kind == api.PlaceZone {
 		where = "in zone "
 	}
-	return fmt.Sprintf("all %d instances of %d services %s have failed", p.Instances, p.Services, where+escape.Line(p.Name))
+	where += escape.Line(p.Name)
+	return fmt.Sprintf("all %d instances of %d services %s have failed", p.Instances, p.Services, where)
 }
 
 // HintTrouble adds a hint if the service is down or degraded, or any service if the name is empty.

@@ -23,8 +23,8 @@ func Services(p *cli.Program) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "services",
 		Short: "List all services, and whether they are working",
-		Long: `List all services with their instance counts and their conditions: working, degraded, down, maintenance or
-unknown. A service whose last instance has crashed is listed as down for a day. In JSON, such services are under
+		Long: `List all services with their instance counts and their conditions: working, degraded, down, maintenance
+or unknown. A service whose last instance has crashed is listed as down for a day. In JSON, such services are under
 "unregistered".
 
 If a filter is given, only matching instances are counted, and services without any are omitted. Conditions and call
@@ -113,7 +113,8 @@ func showServices(list serviceList, calls []api.ServiceCalls) string {
 	}
 
 	header := []string{
-		"SERVICE", "INSTANCES", "HEALTHY", "CONDITION", "CALLS/S", "FAILED", "ROLLOUT", "SERVED FROM", "TAGS", "DETAILS",
+		"SERVICE", "INSTANCES", "HEALTHY", "CONDITION",
+		"CALLS/S", "FAILED", "ROLLOUT", "SERVED FROM", "TAGS", "DETAILS",
 	}
 	var rows [][]string
 	for _, s := range services {
