@@ -16,12 +16,14 @@ export const SERVICE_CONDITIONS = {
 
 export const CONDITIONS_PATH = 'conditions?brief=true';
 
+const BURST = 20; // changes that each get a request at once. If they go on, several share one.
+
 const WORKING = {condition: 'working'};
 const ABSENT = {condition: 'absent'}; // The service has gone on purpose, or has never existed.
 const UNANSWERED = {condition: 'unknown', message: 'the node has not reported its condition', isMissing: true};
 
 /** @type {{data?: Answers, error?: Error, due: number, receivedAt: number, pausedUntil: number}} */
-const request = {due: 0, receivedAt: 0, pausedUntil: 0};
+const request = {due: 0, receivedAt: 0, pausedUntil: -Infinity};
 
 /** Reads the conditions again if that is due, or if the watch has brought a change. Returns whether a service awaits its answer. */
 export function pollConditions() {
@@ -31,10 +33,11 @@ export function pollConditions() {
   const [interval, pause] = hasManyServices() ? [5 * SECOND, SECOND] : [2 * SECOND, SECOND / 10];
   const isIdle = request.due < Infinity && !request.error && time >= request.pausedUntil;
   if (time >= request.due || (isIdle && index < state.changeIndex)) {
-    if (index < state.changeIndex) request.pausedUntil = time + pause; // Further changes share the next request.
+    if (index < state.changeIndex) request.pausedUntil = Math.max(request.pausedUntil, time - BURST * pause) + pause;
     refresh(request, `${CONDITIONS_PATH}&min_index=${state.changeIndex}`, interval, () => request.receivedAt = performance.now());
   }
-  return !request.error && (!request.data || state.cameOrWent.size > 0);
+  const isOnItsWay = request.due === Infinity && index < state.changeIndex;
+  return !request.error && (!request.data || isOnItsWay || state.cameOrWent.size > 0);
 }
 
 // A recent response outlasts an error, because the next request may reach another node.

@@ -114,7 +114,7 @@ const MAX_DRAW_DELAY = 300; // milliseconds
 let frame;
 let delayedSince;
 
-// A service that comes or goes has no condition until the node responds. Waiting for that avoids a flash of "unknown".
+// A change has no condition until the node responds. Waiting for that saves a drawing, and avoids a flash of "unknown".
 function drawSoon(time) {
   if (pollConditions() && time - (delayedSince ??= time) < MAX_DRAW_DELAY) {
     frame = requestAnimationFrame(drawSoon);
