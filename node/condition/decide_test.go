@@ -107,7 +107,7 @@ func TestCrashIsForgottenAfterADay(t *testing.T) {
 	withCluster(t, func(c *cluster) {
 		c.failToStart("shop", "a")
 		began := time.Now()
-		time.Sleep(condition.LossPeriod - time.Second)
+		time.Sleep(24*time.Hour - time.Second)
 		if s := c.want("shop", "down start_failed: a crashed at startup with status 2"); !s.Since.Equal(began) {
 			t.Errorf("it is down since %s, want %s", s.Since, began)
 		}

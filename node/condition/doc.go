@@ -8,6 +8,7 @@
 // The package does no I/O. Its files are:
 //
 //   - roster.go sorts the instances of a service, and finds those that receive traffic.
+//   - failed_calls.go reads from the reports whether its calls, instances or versions fail.
 //   - decide.go gives each service its condition and its cause.
 //   - list.go does so for the services that a reader asks for.
 //   - check_first.go follows failures to the service from which they spread.
