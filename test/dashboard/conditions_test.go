@@ -183,7 +183,8 @@ func TestLargeOverviewReadsNoCallsAndFewConditions(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	b.await("h1", "^60 services are degraded")
-	if got, want := requests(api.PathConditions)-before, int(time.Since(start).Seconds())+2; got > want {
+	const burst = 20 // as in conditions.js; after that, there is one request a second
+	if got, want := requests(api.PathConditions)-before, burst+int(time.Since(start).Seconds())+2; got > want {
 		t.Errorf("the page has read the conditions %d times, want at most %d", got, want)
 	}
 	if got := requests(api.PathCalls); got > 0 {
