@@ -49,6 +49,7 @@ const (
 	CauseFailover        Cause = "failover"         // degraded: it has failed over to another site
 
 	CauseStarting       Cause = "starting"        // unknown: no instance has the result of its first check yet
+	CauseRestored       Cause = "restored"        // unknown: its leases come from a backup, and can't expire yet
 	CauseStaleState     Cause = "stale_state"     // unknown: the node has not heard from a leader
 	CauseMissingReports Cause = "missing_reports" // unknown: the node lacks call reports, which may show failures
 

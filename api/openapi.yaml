@@ -2637,7 +2637,7 @@ components:
         cause:
           type: string
           enum: [crashed, start_failed, removed, not_registered, no_identity, unhealthy, calls_failing, rejected_version, version_failing,
-            instance_failing, crash_loop, no_heartbeats, failover, starting, stale_state, missing_reports, maintenance]
+            instance_failing, crash_loop, no_heartbeats, failover, starting, restored, stale_state, missing_reports, maintenance]
           description: The main reason for the condition. Absent if the service is working. A later release may add causes.
         message: {type: string, description: 'Everything that is wrong, for people. Its wording may change, and it can contain text from clients.'}
         since: {$ref: '#/components/schemas/Time', description: 'When the cause began, if that is known.'}

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// settleAfter is how long leases do not expire after a restore. It is twice the time that
+	// RestoreGrace is how long leases do not expire after a restore. It is twice the time that
 	// clients wait before they accept a cluster that has replaced the one that they knew.
-	settleAfter         = time.Minute
+	RestoreGrace        = time.Minute
 	settleCheckInterval = time.Second
 )
 
@@ -33,7 +33,7 @@ func (m *Machine) SettleRestores(ctx context.Context, proposeAsLeader Propose) {
 			index = last.Index
 			since = time.Now()
 		}
-		if last.Recent && time.Since(since) >= settleAfter {
+		if last.Recent && time.Since(since) >= RestoreGrace {
 			try, cancel := context.WithTimeout(ctx, stepTimeout)
 			// After an error, the next check tries again.
 			_, _ = proposeAsLeader(try, restoreStep{id: last.ID, kind: stepSettle})

@@ -33,6 +33,7 @@ func (v View) Conditions(ctx context.Context, q condition.Query) (list api.Condi
 		Window:            window,
 		Counted:           counted.Failing,
 		IsCountedComplete: counted.IsComplete,
+		IsNewCluster:      n.peers.FormedCluster(),
 	}
 	err = n.Compute(ctx, v.caller, func(context.Context) error {
 		list = evidence.List(q, condition.Reader{

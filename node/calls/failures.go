@@ -32,6 +32,8 @@ type Failures struct {
 
 	SilentNodes []string // names of the nodes that did not respond, although they are not known to be down
 	HasDropped  bool     // a node has dropped reports within the window
+
+	Uptime time.Duration // for how long the node that has run longest has kept reports
 }
 
 // Called describes the recent calls to a service, and those that it has made itself.
@@ -65,6 +67,9 @@ func (m *Monitor) Failures(ctx context.Context, window time.Duration, others []s
 	services := slices.Clone(others)
 	for _, t := range ask(query{Window: window, Failures: true}) {
 		result.HasDropped = result.HasDropped || t.isDropped()
+		if t.Kind == kindUptime {
+			result.Uptime = max(result.Uptime, t.Oldest)
+		}
 		if t.Failed > 0 || t.Failing {
 			services = append(services, t.Service)
 		}

@@ -56,7 +56,7 @@ type Monitor struct {
 func NewMonitor(cluster Cluster) *Monitor {
 	return &Monitor{
 		cluster:     cluster,
-		calls:       store{records: map[key]*record{}},
+		calls:       store{created: time.Now(), records: map[key]*record{}},
 		counters:    counterStore{services: map[string]*serviceCounters{}},
 		listeners:   listenerStore{records: map[api.InstanceName]*listenerRecord{}},
 		seriesQueue: semaphore.NewWeighted(1),

@@ -40,6 +40,9 @@ const (
 
 	// kindDropped is not the kind of a record. A total with it says that the others are incomplete.
 	kindDropped = numKinds
+
+	// Neither is kindUptime. The field Oldest of its total says for how long the node has kept reports.
+	kindUptime = numKinds + 1
 )
 
 // key identifies a record.
@@ -164,6 +167,7 @@ func (r *record) addPart(start time.Time, part *slot) {
 // store holds the reports that one node has received, for display. It drops records if they exceed
 // its memory limit. The methods that lock mu are safe for concurrent use.
 type store struct {
+	created time.Time
 	dropped atomic.Uint64 // the number of records
 
 	mu        sync.Mutex
@@ -348,6 +352,9 @@ func (s *store) totals(q query) (totals []*total) {
 		if t.Newest < q.Window {
 			totals = append(totals, t)
 		}
+	}
+	if q.Failures {
+		totals = append(totals, &total{Kind: kindUptime, Oldest: now.Sub(s.created)})
 	}
 	if now.Sub(s.droppedAt) < q.Window {
 		totals = append(totals, &total{Kind: kindDropped})

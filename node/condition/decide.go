@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
@@ -45,12 +46,23 @@ type Evidence struct {
 	// stand in for reports that were dropped, or lost with a node.
 	Counted           map[string]calls.Counts
 	IsCountedComplete bool
+
+	IsNewCluster bool // this process has run since the cluster was formed, so it has lost no reports
 }
 
 // Matters reports whether a loss can affect the condition of its service.
-func Matters(l history.Loss) bool { return isOpen(l) || isCrashLoop(l) }
+func Matters(l history.Loss) bool {
+	return isOpen(l) || isCrashLoop(l) || (l.IsRestore() && isWithin(l, lossPeriod))
+}
 
-func isOpen(l history.Loss) bool { return !l.IsSettled && isWithin(l, lossPeriod) }
+func isOpen(l history.Loss) bool { return !l.IsSettled && !l.IsRestore() && isWithin(l, lossPeriod) }
+
+// isUnverified reports whether a restore has brought back leases that could not have expired yet.
+// Heartbeats leave no trace in the state, so only time shows that their processes run.
+func isUnverified(l history.Loss, r *roster) bool {
+	const slack = 3 * time.Second
+	return l.IsRestore() && r.longestTTL > 0 && isWithin(l, fsm.RestoreGrace+r.longestTTL+slack)
+}
 
 func isCrashLoop(l history.Loss) bool {
 	return isWithin(l, loopPeriod) && l.Cause.Exit != nil && l.Cause.Exit.Count >= minLoopCrashes
@@ -164,6 +176,8 @@ func (s *service) decideWithReceivers() {
 		s.set(api.ConditionDegraded, api.CauseFailover, r.copiedSince)
 	case r.lost.count > 0:
 		s.set(api.ConditionDegraded, api.CauseUnhealthy, r.lost.first)
+	case isUnverified(s.loss, r):
+		s.set(api.ConditionUnknown, api.CauseRestored, time.Unix(0, s.loss.Time))
 	default:
 		s.Condition = api.ConditionWorking
 	}
@@ -198,6 +212,8 @@ func (e *Evidence) whyReportsAreMissing(seesActivity bool) string {
 		return wordList(e.Reports.SilentNodes) + " did not respond"
 	case e.Reports.HasDropped && !e.IsCountedComplete:
 		return "a node had no room for them"
+	case !e.IsNewCluster && e.Reports.Uptime < e.ReportInterval+reportDelay:
+		return "all nodes have just restarted"
 	default:
 		return ""
 	}
@@ -210,7 +226,8 @@ func (e *Evidence) isPlain(s *catalog.Service, seesActivity bool) bool {
 	isSound := r.receiving == r.instances && len(r.problems)+len(r.split) == 0
 	hasFailures := e.Reports.Services[s.Name()] != nil || e.Counted[s.Name()].Failed > 0
 	isCertain := e.Age <= MaxStateAge && e.whyReportsAreMissing(seesActivity) == ""
-	return isSound && isCertain && !hasFailures && !isCrashLoop(e.Losses[s.Name()])
+	_, hasLoss := e.Losses[s.Name()]
+	return isSound && isCertain && !hasFailures && !hasLoss
 }
 
 func (s *service) receivers() (ids []string) {

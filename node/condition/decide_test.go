@@ -1,10 +1,13 @@
 package condition_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"testing"
@@ -12,6 +15,8 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
+	musterhttp "github.com/musterhq/muster/http"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/node/condition"
 	"github.com/musterhq/muster/registry"
 )
@@ -329,5 +334,52 @@ func TestBriefListOmitsOnlyPlainServices(t *testing.T) {
 		if list.Counts[api.ConditionWorking] != 2 || list.Counts[api.ConditionDegraded] != 1 {
 			t.Errorf("got the counts %v, want two working services and a degraded one", list.Counts)
 		}
+	})
+}
+
+func TestRestoredLeasesAreUnknownUntilTheyCouldHaveExpired(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		c.register("shop", "a", withLease)
+		c.register("static", "a")
+		backup, err := c.leader.Machine.Backup()
+		c.must(nil, err)
+		var saved bytes.Buffer
+		c.must(backup.WriteTo(&saved))
+		c.end("shop", "a", killed)
+		c.end("static", "a", nil)
+
+		server, err := musterhttp.New(musterhttp.Config{Node: c.leader.Node})
+		c.must(nil, err)
+		response := httptest.NewRecorder()
+		request := httptest.NewRequestWithContext(c.Context(), http.MethodPut, "http://[::1]"+api.PathSnapshot, &saved)
+		server.Handler().ServeHTTP(response, request)
+		if response.Code != http.StatusOK {
+			t.Fatalf("restore: %s", response.Body)
+		}
+		c.want("static", "working")
+		for range 90 {
+			if s := c.list(condition.Query{Service: "shop"}).Services[0]; s.Condition == api.ConditionWorking {
+				t.Fatalf("got %+v, but its process is dead", s)
+			}
+			time.Sleep(time.Second)
+		}
+		c.want("shop", "down unhealthy: a is not sending heartbeats at 127.0.0.1")
+	})
+}
+
+// restarted is a node that was not running when its cluster was formed.
+type restarted struct{ node.Peers }
+
+func (restarted) FormedCluster() bool { return false }
+
+func TestServicesAreUnknownUntilRestartedNodesCanHaveReports(t *testing.T) {
+	withCluster(t, func(c *cluster) {
+		c.register("shop", "a")
+		asRestarted := func(config *node.Config) { config.Peers = restarted{config.Peers} }
+		c.follower = c.log.Join("n3", "", asRestarted)
+		c.want("shop", "unknown missing_reports: call reports are missing, because all nodes have just restarted")
+		time.Sleep(interval)
+		c.follower = c.log.Join("n4", "", asRestarted)
+		c.want("shop", "working")
 	})
 }

@@ -165,6 +165,8 @@ func (s *service) describe() string {
 	switch s.Cause {
 	case api.CauseCrashed, api.CauseStartFailed, api.CauseRemoved, api.CauseCrashLoop:
 		problems = append(problems, describeLoss(s.loss.Transition, s.Receiving == 0))
+	case api.CauseRestored:
+		problems = append(problems, "its instances were restored from a backup, and may not be running")
 	case api.CauseNotRegistered:
 		problems = append(problems, "no instances registered")
 	case api.CauseNoHeartbeats:

@@ -29,6 +29,7 @@ type roster struct {
 	lost, starting, maintenance group
 	expired                     int // the lost instances whose only fault is an expired lease
 
+	longestTTL  time.Duration // of the leases of the receiving instances
 	places      places
 	copiedSince time.Time // zero unless copies from other sites receive traffic
 	problems    []string  // for [api.ServiceCondition.Message]
@@ -111,6 +112,11 @@ func newRoster(s *catalog.Service) *roster {
 	r.starting = groupOf(all.starting)
 	r.maintenance = groupOf(all.maintenance)
 	r.expired = len(filter(all.unhealthy, (*registry.Instance).OnlyExpired))
+	for _, i := range all.receiving {
+		if i.Lease != nil {
+			r.longestTTL = max(r.longestTTL, time.Duration(i.Lease.TTL))
+		}
+	}
 	for _, i := range all.copies {
 		if since := sitecopy.Since(i); r.copiedSince.IsZero() || since.Before(r.copiedSince) {
 			r.copiedSince = since

@@ -2,14 +2,21 @@ package history
 
 import "github.com/musterhq/muster/internal/registry/sitecopy"
 
-// Loss is the latest crash, failed start or removal of a dead instance in a service. Copies from
-// other sites take no part.
+// Loss is the latest crash, failed start or removal of a dead instance in a service, or the restore
+// of an instance that may be dead. Copies from other sites take no part.
 type Loss struct {
 	*Transition // Do not change it.
 
 	// IsSettled means that an instance of the service has since become healthy or left on purpose. So
 	// for a service without instances, it tells a shutdown from a failure.
 	IsSettled bool
+}
+
+// IsRestore reports whether a restore has made the instance healthy, without a sign of life.
+func (l Loss) IsRestore() bool { return l.Transition != nil && l.isRevivedByRestore() }
+
+func (t *Transition) isRevivedByRestore() bool {
+	return t.Cause.Code == CauseRestored && t.From != t.To && t.To == ConditionHealthy
 }
 
 // losses has the loss of each service that has one in the history.
@@ -22,8 +29,9 @@ func (l losses) add(r Record) {
 	}
 	hasLeftOrRecovered := t.From != t.To && (t.To == ConditionAbsent || t.To == ConditionHealthy)
 	switch latest, hasLoss := l[t.Service]; {
-	case t.isLoss():
+	case t.isLoss(), t.isRevivedByRestore():
 		l[t.Service] = Loss{Transition: t}
+	case hasLoss && latest.IsRestore() && latest.Index == t.Index: // It belongs to the same restore.
 	case hasLoss && hasLeftOrRecovered:
 		l[latest.Service] = Loss{Transition: latest.Transition, IsSettled: true}
 	}

@@ -160,7 +160,8 @@ func (w *world) checkCondition(ctx context.Context) {
 	case hasLasted(h.workingSince, reportDelay, h.deafAt) && got.Condition == api.ConditionDown:
 		claim("serves its calls")
 	case hasLasted(h.workingSince, windowDelay) && got.Condition != api.ConditionWorking && !w.hasLostInstances():
-		if got.Cause != api.CauseRejectedVersion && got.Cause != api.CauseMissingReports {
+		excused := []api.Cause{api.CauseRejectedVersion, api.CauseMissingReports, api.CauseRestored}
+		if !slices.Contains(excused, got.Cause) {
 			claim("works")
 		}
 	}

@@ -30,11 +30,14 @@ type serviceDetails struct {
 	// hasVanished means that the service was down without an instance, and still has none. So nobody
 	// has stopped it, and the node has only forgotten it.
 	hasVanished bool
+
+	wasOnlyCalled bool // it was down because calls to it failed, and has no instance
 }
 
 // conditionKey has the fields of a condition that change with the instances.
 type conditionKey struct {
 	condition            api.Condition
+	cause                api.Cause
 	message              string
 	since                time.Time
 	instances, receiving int
@@ -43,6 +46,7 @@ type conditionKey struct {
 func keyOf(c api.ServiceCondition) conditionKey {
 	return conditionKey{
 		condition: c.Condition,
+		cause:     c.Cause,
 		message:   c.Message,
 		since:     c.Since.UTC(),
 		instances: c.Instances,
@@ -111,7 +115,10 @@ func (o *serviceObserver) detailsOf(
 		return previous, err
 	}
 	hadNoInstance := previous.readAt.condition == api.ConditionDown && previous.readAt.instances == 0
-	details.hasVanished = hadNoInstance && len(details.instances) == 0
+	if hadNoInstance && len(details.instances) == 0 {
+		details.wasOnlyCalled = previous.readAt.cause == api.CauseNotRegistered
+		details.hasVanished = !details.wasOnlyCalled
+	}
 	return details, nil
 }
 
@@ -172,6 +179,8 @@ func serviceState(c api.ServiceCondition, d serviceDetails) state {
 		s.severity = unknown // A later release has added the condition.
 	case d.hasVanished:
 		s.severity = forgotten
+	case d.wasOnlyCalled:
+		say("is no longer called", "are no longer called")
 	case len(d.instances) == 0:
 		say("was deregistered", "were deregistered")
 	default:

@@ -182,6 +182,17 @@ func TestFollowDoesNotResolveACrashThatTheNodeHasForgotten(t *testing.T) {
 	})
 }
 
+func TestFollowResolvesAServiceThatIsNoLongerCalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := followServices(t, apiclient.TransitionQuery{})
+		send(s, apiclient.ReportCalls(api.CallReport{
+			From: "web", To: "typo", Period: registry.Duration(time.Second), Count: 1, Failed: 1,
+		}))
+		s.wantAfter(held, "down  typo is down: 100% of calls failing; no instances registered")
+		s.wantAfter(time.Minute, "resolved  typo is no longer called")
+	})
+}
+
 func TestFollowReportsThatOnlyARejectedVersionIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := followServices(t, apiclient.TransitionQuery{})
