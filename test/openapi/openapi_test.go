@@ -230,7 +230,7 @@ func (c client) tryReads() {
 	}
 	for _, path := range []string{
 		"/v1/calls", "/v1/calls?service=payments", "/v1/calls/series?service=payments&service=web", "/v1/me",
-		"/v1/tokens",
+		"/v1/tokens", "/v1/conditions", "/v1/conditions?service=payments&brief=true",
 		"/healthz", "/readyz", "/metrics", "/metrics/services", "/v1/openapi.yaml",
 	} {
 		c.call(200, "GET "+path, "")
