@@ -158,6 +158,7 @@ func TestPrometheusFiresTheAlertsOfServices(t *testing.T) {
 		slices.Sort(got)
 		want := []string{
 			"MusterRolloutFailed payments",
+			"MusterServiceDown broken",
 			"MusterServiceDown expired",
 			"MusterServiceFailedOver web",
 			"MusterServiceGone removed",
