@@ -290,6 +290,10 @@ func TestFailuresOutliveTheNodeThatHasTheReports(t *testing.T) {
 		})
 		c.want("shop", "degraded calls_failing: 50% of calls failing")
 		c.want("stock", "unknown missing_reports: call reports are missing, because n1 did not respond")
+
+		// The first report to another node does not replace what was counted.
+		c.reportTo(c.follower, calls("web", "shop", 1, 1))
+		c.want("shop", "degraded calls_failing: 50% of calls failing (status 5xx)")
 	})
 }
 

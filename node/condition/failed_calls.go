@@ -18,9 +18,10 @@ func (s *service) addCalls(counted calls.Counts, recovery time.Duration) {
 	if s.reported != nil {
 		s.counts = s.reported.Counts
 	}
-	if !areFailing(s.counts) && areFailing(counted) {
+	lacksReports := !areFailing(s.counts) || counted.Failed > 2*s.counts.Failed
+	if lacksReports && areFailing(counted) {
+		s.isOnlyCounted = !areFailing(s.counts)
 		s.counts = counted
-		s.isOnlyCounted = true
 	}
 	if areFailing(s.counts) {
 		s.FailedRatio = s.counts.FailedRatio()
