@@ -113,6 +113,10 @@ groups:
         expr: |
           max by (job, service) (muster_service_instances{status="healthy"}) == 0
           unless on (job, service) muster_service_condition
+          or (
+            max by (job, service) (ALERTS{alertname="MusterServiceGone", alertstate="firing"})
+            and on (job) max by (job) (up) == 0
+          )
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.service }} has no instances left. If that is unexpected, run 'muster why {{ $labels.service }}'."}
