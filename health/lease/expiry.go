@@ -36,6 +36,12 @@ func (l *Lessor) due(limit int) (term uint64, ops []operation.Operation) {
 	}
 
 	ops = l.replacedInstances(limit)
+	// An instance has a lease for each ttl check, but a write that changes it twice is refused whole.
+	targets := map[key]bool{}
+	for _, op := range ops {
+		service, id := op.Target()
+		targets[keyOf(service, id, "")] = true
+	}
 	for checks := 1; len(ops) < limit; checks++ {
 		lease := l.wheel.fire(now)
 		if lease == nil {
@@ -49,7 +55,10 @@ func (l *Lessor) due(limit int) (term uint64, ops []operation.Operation) {
 			// A heartbeat or a new term has moved the deadline.
 		case l.useGracePeriod(lease):
 			next = l.deadline(lease)
+		case targets[lease.instance.key.ofInstance()]:
+			next = now + Tick
 		default:
+			targets[lease.instance.key.ofInstance()] = true
 			ops = append(ops, l.propose(lease))
 			next = now + recheckInterval
 		}

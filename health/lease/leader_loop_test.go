@@ -334,6 +334,29 @@ func TestRejectedExpiriesDoNotKeepTheLeaderBusy(t *testing.T) {
 	})
 }
 
+func TestLeasesOfOneInstanceExpireTogetherAndBlockNoOther(t *testing.T) {
+	testWithCluster(t, func(t *testing.T, c *testCluster) {
+		second := registry.Duration(time.Second)
+		i := registry.Instance{Service: "web", ID: "a", Address: "10.0.0.1", Port: 81,
+			Lease: &registry.Lease{TTL: second}}
+		for _, name := range []string{"database", "queue"} {
+			i.Checks = append(i.Checks, registry.Check{Name: name, Type: registry.CheckTTL, TTL: second})
+		}
+		if _, err := c.apply(operation.Register{Instance: i.Normalize()}); err != nil {
+			t.Fatal(err)
+		}
+		c.register("b", 2*time.Second, 0)
+		time.Sleep(2*time.Second + 3*Tick)
+		c.wantExpired("a", true)
+		c.wantExpired("b", true)
+		for _, check := range c.instance("a").Checks {
+			if check.Reason != registry.ReasonTTLExpired {
+				t.Errorf("the check %s is %s, want it expired", check.Name, check.Status)
+			}
+		}
+	})
+}
+
 // A leader without leases does not tick.
 func TestFirstLeaseExpiresOnTime(t *testing.T) {
 	testWithCluster(t, func(_ *testing.T, c *testCluster) {
