@@ -112,6 +112,7 @@ paths:
         service, and `checks` for checks other than those of type `ttl`.
       parameters:
         - $ref: '#/components/parameters/reregister'
+        - $ref: '#/components/parameters/with_report'
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/If-None-Match'
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -160,6 +161,7 @@ paths:
         the service, and `checks` for checks other than those of type `ttl`.
       parameters:
         - $ref: '#/components/parameters/reregister'
+        - $ref: '#/components/parameters/with_report'
         - $ref: '#/components/parameters/If-Match'
         - $ref: '#/components/parameters/If-None-Match'
         - $ref: '#/components/parameters/Idempotency-Key'
@@ -1427,6 +1429,13 @@ components:
         Indicates that this process has registered before. The request fails with `superseded` instead of taking over another process's
         instance, even if the registry no longer knows the registration ID.
       schema: {type: boolean}
+    with_report:
+      name: with_report
+      in: query
+      description: >-
+        Applies the field `reported` of the body as a health report in the same write, so that an instance can start unhealthy. It is
+        refused until all nodes are newer than 0.1.
+      schema: {type: boolean}
     If-Match:
       name: If-Match
       in: header
@@ -1614,6 +1623,7 @@ components:
         checks: {type: array, maxItems: 16, items: {$ref: '#/components/schemas/CheckDefinition'}}
         registration_id: {$ref: '#/components/schemas/RegistrationID'}
         identity: {type: boolean, description: 'The instance accepts [mutual TLS](../guides/mutual-tls.md) at its port.'}
+        reported: {$ref: '#/components/schemas/Report', description: Ignored without the parameter `with_report`.}
     Instance:
       type: object
       description: >-

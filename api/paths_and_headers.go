@@ -170,6 +170,9 @@ const (
 	// ParamReregister of a registration or a batch says that the process has registered the instances
 	// before.
 	ParamReregister = "reregister"
+
+	// ParamWithReport of a registration says that the field "reported" of the body is a health report.
+	ParamWithReport = "with_report"
 )
 
 // Linearizable is the only value of [ParamConsistency].

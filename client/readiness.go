@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -70,8 +71,9 @@ var (
 // reached or none has a leader. It is not down if it refuses the instance, for example because it is
 // full or because authentication has failed.
 //
-// An outage must not let a bad version through, so AwaitReady keeps waiting in these cases:
+// An outage must not let a bad instance through, so AwaitReady keeps waiting in these cases:
 //
+//   - The application's own latest report is that the instance is not healthy.
 //   - The instance was already being held back. With [Config.CacheFile], this includes an earlier
 //     process of the same version that never became ready.
 //   - A node that still serves reads knows the version as the canary or as rejected.
@@ -87,7 +89,7 @@ func (r *Registration) AwaitReady(ctx context.Context, onWait func(reason error)
 		if r.isClosed() {
 			return fmt.Errorf("wait for readiness: %w", errRegistrationClosed)
 		}
-		reason := wait.check(ctx)
+		reason := cmp.Or(wait.check(ctx), r.reportedProblem())
 		if reason == nil && ctx.Err() == nil {
 			r.wasReady.Store(true)
 			break
@@ -101,6 +103,16 @@ func (r *Registration) AwaitReady(ctx context.Context, onWait func(reason error)
 		}
 	}
 	return nil
+}
+
+// reportedProblem returns an error if the application's latest report is not that the instance is
+// healthy. The registry may not have that report yet.
+func (r *Registration) reportedProblem() error {
+	report := r.ownReport.Load()
+	if report == nil || report.Status == registry.Healthy {
+		return nil
+	}
+	return fmt.Errorf("reported %s: %q", report.Status, report.Output)
 }
 
 // readinessWait is the state of one call of [Registration.AwaitReady].

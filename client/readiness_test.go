@@ -236,9 +236,8 @@ func TestOutageCompletesAStartThatCannotBeHeld(t *testing.T) {
 		runHoldTest(t, func(h *holdTest) {
 			h.setDuration(0)
 			h.register()
-			if err := h.registration.Report(h.Context(), registry.Unhealthy, "warming up"); err != nil {
-				h.Fatal(err)
-			}
+			report := registry.Report{Status: registry.Unhealthy, Output: "warming up"}
+			h.cluster.write(operation.ReportHealth{Service: "payments", ID: "new", Report: report})
 			h.await()
 			if reason := h.wantWaiting(time.Minute); !strings.Contains(reason.Error(), "warming up") {
 				h.Errorf("the reason is %q, want that of the report", reason)

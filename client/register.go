@@ -29,6 +29,7 @@ type registerOptions struct {
 	lease      registry.Lease
 	background bool
 	standby    bool
+	report     *registry.Report // nil for none
 }
 
 // WithTTL sets the TTL of the lease. The instance becomes unhealthy if the registry receives no
@@ -58,6 +59,13 @@ func AsStandby() RegisterOption {
 		o.background = true
 		o.standby = true
 	}
+}
+
+// AsUnhealthy registers the instance as unhealthy, so that it stays out of discovery until
+// [Registration.Report] reports it as healthy. The output says why it is unhealthy.
+func AsUnhealthy(output string) RegisterOption {
+	report := registry.Report{Status: registry.Unhealthy, Output: output}.Normalize()
+	return func(o *registerOptions) { o.report = new(report) }
 }
 
 // Register registers an instance and keeps it registered until [Registration.Close] or
@@ -102,6 +110,7 @@ func (c *Client) Register(
 	if options.background {
 		call, err := c.registrations.open(&document, func(o *owner) error {
 			o.wantDocument(&document)
+			o.wantReport(cmp.Or(options.report, o.wanted.report))
 			o.successor = nil // The registry decides again whether this process is superseded.
 			o.claim.standby = options.standby
 			return nil
@@ -114,7 +123,9 @@ func (c *Client) Register(
 
 	ctx, end := c.tracer.start(ctx, "muster.Register", document.Service, document.ID)
 	defer end(&err)
-	call, err := c.registrations.open(&document, func(o *owner) error { return o.register(ctx, &document) })
+	call, err := c.registrations.open(&document, func(o *owner) error {
+		return o.register(ctx, &document, options.report)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -124,16 +135,18 @@ func (c *Client) Register(
 	return call.registration, nil
 }
 
-// register is the owner's part of [Client.Register].
-func (o *owner) register(ctx context.Context, document *registry.Instance) error {
+// register is the owner's part of [Client.Register]. If report is nil, the latest one stays.
+func (o *owner) register(ctx context.Context, document *registry.Instance, report *registry.Report) error {
 	ctx, release := o.group.untilClosed(ctx)
 	defer release()
 
-	previous := o.wanted.document
+	previous := o.wanted
 	o.wantDocument(document)
+	o.wantReport(cmp.Or(report, previous.report))
 	o.claim.standby = false
 	if err := o.retryWhileOpen(ctx, o.writeDocument); err != nil {
-		o.wantDocument(previous)
+		o.wantReport(previous.report)
+		o.wantDocument(previous.document)
 		return err
 	}
 	return context.Cause(o.group.ctx) // A closed client sends no heartbeats.
@@ -151,15 +164,15 @@ func (o *owner) writeDocument(ctx context.Context) error {
 	}
 
 	call := apiclient.Register(*o.wanted.document)
-	if o.claim.wasRegistered || o.claim.standby {
-		call = apiclient.Reregister(call)
-	}
-	if errors.Is(o.claim.lost, ErrNotRegistered) {
-		// A node has just responded, and all other clients may be registering again, too.
-		call = apiclient.WithoutHedging(call)
+	needsReport := o.wanted.report != nil && o.wanted.report.Status != registry.Healthy
+	if needsReport {
+		call = apiclient.RegisterWithReport(*o.wanted.document, *o.wanted.report)
 	}
 	o.keys.register = cmp.Or(o.keys.register, apiclient.Key(call))
-	response, err := apiclient.Do(ctx, o.group.calls, apiclient.WithKey(call, o.keys.register))
+	response, err := o.sendRegistration(ctx, apiclient.WithKey(call, o.keys.register))
+	if needsReport && errors.Is(err, registry.ErrInvalid) {
+		response, err = o.registerAndReportInSteps(ctx)
+	}
 	switch {
 	case err == nil:
 		o.markRegistered(response)
@@ -172,6 +185,20 @@ func (o *owner) writeDocument(ctx context.Context) error {
 		o.claim.mayExist = true
 	}
 	return err
+}
+
+// sendRegistration sends a registration with the options that the claim calls for.
+func (o *owner) sendRegistration(
+	ctx context.Context, call apiclient.Call[registry.Instance],
+) (apiclient.Response[registry.Instance], error) {
+	if o.claim.wasRegistered || o.claim.standby {
+		call = apiclient.Reregister(call)
+	}
+	if errors.Is(o.claim.lost, ErrNotRegistered) {
+		// A node has just responded, and all other clients may be registering again, too.
+		call = apiclient.WithoutHedging(call)
+	}
+	return apiclient.Do(ctx, o.group.calls, call)
 }
 
 // markRegistered records that the registry has confirmed the wanted document.

@@ -189,6 +189,16 @@ func (o *owner) wantDocument(document *registry.Instance) {
 	o.addIdentity()
 }
 
+// wantReport sets the report about the instance, or nil for none.
+func (o *owner) wantReport(report *registry.Report) {
+	if report != o.wanted.report {
+		o.keys.report = ""
+		o.keys.register = "" // A registration may include the report.
+	}
+	o.wanted.report = report
+	o.registration.ownReport.Store(report)
+}
+
 // addIdentity gives the wanted document an identity if its service has a listener.
 func (o *owner) addIdentity() {
 	document := o.wanted.document

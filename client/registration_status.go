@@ -57,8 +57,9 @@ type Status struct {
 // Registration represents an instance that the client keeps registered. It is safe for concurrent
 // use.
 type Registration struct {
-	owner    *owner
-	wasReady atomic.Bool // see [Registration.AwaitReady]
+	owner     *owner
+	wasReady  atomic.Bool                     // see [Registration.AwaitReady]
+	ownReport atomic.Pointer[registry.Report] // the latest one about the instance; nil for none
 
 	mu *sync.Mutex // that of [registrations]; guards the following fields
 

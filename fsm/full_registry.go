@@ -85,6 +85,7 @@ func (m *Machine) exceeds(state *catalog.State, op operation.Operation) (advice 
 		if state.Size() >= m.capacity && state.Grows(&op.Instance) {
 			return "deregister instances, or increase the memory on every node"
 		}
+		return m.textExceeds(state, op.Report.Output)
 	case operation.ReportHealth:
 		return m.textExceeds(state, op.Report.Output)
 	case operation.SetMaintenance:

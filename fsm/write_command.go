@@ -41,6 +41,9 @@ func (w Write) MinVersion() int {
 	for _, op := range w.Operations {
 		if register, ok := op.(operation.Register); ok {
 			version = max(version, minVersionOf(&register.Instance))
+			if register.HasReport() {
+				version = max(version, 2)
+			}
 		}
 	}
 	return version

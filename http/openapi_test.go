@@ -222,7 +222,7 @@ type typeComparison struct {
 // setByRegistry has the fields of a type that its schema for requests leaves out.
 var setByRegistry = map[string][]string{
 	"Registration": {
-		"status", "status_since", "expired", "reported", "maintenance", "failing_host_check", "consul_api",
+		"status", "status_since", "expired", "maintenance", "failing_host_check", "consul_api",
 		"create_index", "modify_index", "incarnation",
 	},
 	"CheckDefinition": {"status", "output", "reason", "hold_time", "preserved", "changed_at"},

@@ -1,6 +1,7 @@
 package http
 
 import (
+	"errors"
 	nethttp "net/http"
 	"strconv"
 	"time"
@@ -51,6 +52,7 @@ func (h *handler) register(w *response, r *nethttp.Request, id string) error {
 	}
 	p := newParams(r)
 	again := p.flag(api.ParamReregister)
+	withReport := p.flag(api.ParamWithReport)
 	if err := p.err(); err != nil {
 		return err
 	}
@@ -73,7 +75,17 @@ func (h *handler) register(w *response, r *nethttp.Request, id string) error {
 		return err
 	}
 
-	written, err := h.write(w, r, 0, operation.Register{Instance: instance, If: condition, Reregister: again})
+	op := operation.Register{Instance: instance, If: condition, Reregister: again}
+	if withReport {
+		op.Report = instance.Reported
+		if !op.HasReport() {
+			return invalid("reported", "is required with the parameter %s", api.ParamWithReport)
+		}
+	}
+	written, err := h.write(w, r, 0, op)
+	if withReport && errors.Is(err, fault.ErrNodeTooOld) { // A node of 0.1 also refuses the parameter as invalid.
+		return invalid(api.ParamWithReport, "cannot be used yet: %v", err)
+	}
 	if err != nil {
 		return err
 	}

@@ -70,6 +70,16 @@ func (r Revision) Register(old *Instance, i Instance) (*Instance, error) {
 	return &i, nil
 }
 
+// RegisterReport adds the report of the registering process to next, which [Revision.Register] has
+// returned in place of old. The two count as one change.
+func (r Revision) RegisterReport(old, next *Instance, report Report) *Instance {
+	reported, _ := r.ReportHealth(next, "", report, next.RegistrationID) // Only a missing check is an error.
+	if reported.Status != next.Status {
+		reported.updateTimes(old, r.Time) // Nobody has seen the status in between.
+	}
+	return reported
+}
+
 // registerCheck sets the result and the timer of a check in a registration. Before is the stored
 // check whose result it takes, or nil.
 func (r Revision) registerCheck(c, before *Check) {

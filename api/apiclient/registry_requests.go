@@ -133,12 +133,21 @@ func ReportCalls(reports ...api.CallReport) Call[api.HeartbeatResponse] {
 
 // Register registers or replaces an instance. If the instance has no id, the server chooses it.
 // Fields that the server owns, such as the status, are not sent.
-func Register(i registry.Instance) Call[registry.Instance] {
+func Register(i registry.Instance) Call[registry.Instance] { return register(i, registrationOf(i)) }
+
+// RegisterWithReport is like [Register], but reports the health of the instance in the same write.
+// It is refused as invalid while the cluster has nodes of Muster 0.1.
+func RegisterWithReport(i registry.Instance, report registry.Report) Call[registry.Instance] {
+	body := registrationOf(i)
+	body.Reported = report
+	return withFlag(register(i, body), api.ParamWithReport)
+}
+
+func register(i registry.Instance, body registration) Call[registry.Instance] {
 	if i.ID == "" {
-		r := write(http.MethodPost, api.PathInstances(i.DisplayService()), registrationOf(i))
-		return validated(r, isInstance(i.Service, ""))
+		return validated(write(http.MethodPost, api.PathInstances(i.DisplayService()), body), isInstance(i.Service, ""))
 	}
-	r := write(http.MethodPut, api.PathInstance(i.DisplayService(), i.ID), registrationOf(i))
+	r := write(http.MethodPut, api.PathInstance(i.DisplayService(), i.ID), body)
 	return validated(r, isInstance(i.Service, i.ID))
 }
 
@@ -209,6 +218,14 @@ func ReportHealth(service, id string, report api.HealthReport) Call[registry.Ins
 	return validated(write(http.MethodPut, api.PathHealth(service, id), report), isInstance(service, id))
 }
 
+// ReportCheck is like [ReportHealth] for the result of a ttl check. It has no idempotency key, so that
+// a node can treat an unchanged result as a heartbeat, which needs no log entry.
+func ReportCheck(service, id string, report api.HealthReport) Call[registry.Instance] {
+	r := writeWithoutKey(http.MethodPut, api.PathHealth(service, id), report)
+	r.idempotent = true
+	return validated(r, isInstance(service, id))
+}
+
 // SetMaintenance switches the maintenance mode of an instance on or off.
 func SetMaintenance(service, id string, m registry.Maintenance) Call[registry.Instance] {
 	body := api.MaintenanceRequest{Enabled: &m.Enabled, Reason: m.Reason}
@@ -253,7 +270,8 @@ type registration struct {
 	Checks   []checkRegistration `json:"checks,omitempty"`
 	Identity bool                `json:"identity,omitempty"`
 
-	RegistrationID string `json:"registration_id,omitempty"`
+	RegistrationID string          `json:"registration_id,omitempty"`
+	Reported       registry.Report `json:"reported,omitzero"` // see [api.ParamWithReport]
 }
 
 type checkRegistration struct {

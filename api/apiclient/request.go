@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -58,8 +59,13 @@ func WithKey[T any](c Call[T], key string) Call[T] {
 
 // Reregister returns a registration with [api.ParamReregister], which does not supersede another
 // process.
-func Reregister[T any](c Call[T]) Call[T] {
-	c.request.query = url.Values{api.ParamReregister: {"true"}}
+func Reregister[T any](c Call[T]) Call[T] { return withFlag(c, api.ParamReregister) }
+
+// withFlag returns a call with one more parameter, whose value is true.
+func withFlag[T any](c Call[T], name string) Call[T] {
+	query := url.Values{name: {"true"}}
+	maps.Copy(query, c.request.query)
+	c.request.query = query
 	return c
 }
 

@@ -109,17 +109,18 @@ func (k *keeper) reportPort(ctx context.Context, r *client.Registration) {
 	open := true
 	k.Readiness.setPortClosed(false)
 	for concurrent.Sleep(ctx, portInterval) {
-		// The errors of Report are ignored, because the client retries a report that has failed.
+		// An open port is no result of a ttl check, so the reports are only about the instance. Their
+		// errors are ignored, because the client retries a report that has failed.
 		err := probePort(ctx, &k.Instance)
 		switch {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
 			open = false
 			k.Readiness.setPortClosed(true)
-			_ = r.Report(ctx, registry.Unhealthy, "port is refusing connections")
+			_ = r.ReportCheck(ctx, "", registry.Unhealthy, "port is refusing connections")
 		case !open && err == nil:
 			open = true
 			k.Readiness.setPortClosed(false)
-			_ = r.Report(ctx, registry.Healthy, "")
+			_ = r.ReportCheck(ctx, "", registry.Healthy, "")
 		}
 	}
 }

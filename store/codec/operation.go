@@ -38,6 +38,7 @@ func operationKinds(c *Coder, op *operation.Operation) {
 		message(c, 3, "instance", func() { instanceFields(c, &o.Instance) })
 		Number(c, 4, "match", &o.If.Match)
 		Bool(c, 5, "absent", &o.If.Absent)
+		report(c, 7, "report", &o.Report)
 		Bool(c, 14, "reregister", &o.Reregister)
 		Number(c, 15, "host_index", &o.HostIndex)
 		return o

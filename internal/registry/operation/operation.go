@@ -36,6 +36,7 @@ func Normalize(op Operation) Operation {
 	switch op := op.(type) {
 	case Register:
 		op.Instance = op.Instance.Normalize()
+		op.Report = op.Report.Normalize()
 		return op
 	case ReportHealth:
 		op.Service = registry.FoldName(op.Service)

@@ -18,6 +18,10 @@ type Register struct {
 	// registration ID.
 	Reregister bool
 
+	// Report is the health that the registering process reports in the same write, so that an
+	// unhealthy instance is never in discovery. It is normalized, and zero for none.
+	Report registry.Report
+
 	// HostIndex is the index at which a named host of Consul's API was read, or 0. It keeps one
 	// tenant from changing the address of the host while another tenant adds an instance to it. A
 	// new instance is refused if the record of the host has changed since this index. A change of
@@ -28,13 +32,21 @@ type Register struct {
 // Target returns the instance to register.
 func (r Register) Target() (service, id string) { return r.Instance.Service, r.Instance.ID }
 
-// Validate checks the instance and the precondition.
+// HasReport reports whether the registration includes a health report.
+func (r Register) HasReport() bool { return r.Report != registry.Report{} }
+
+// Validate checks the instance, the report and the precondition.
 func (r Register) Validate() error {
 	if err := consulhost.ValidateID(&r.Instance); err != nil {
 		return err
 	}
 	if err := r.Instance.Validate(); err != nil {
 		return err
+	}
+	if r.HasReport() {
+		if err := r.Report.Validate(""); err != nil {
+			return err
+		}
 	}
 	return r.If.validate()
 }
@@ -54,7 +66,11 @@ func (r Register) Next(old *registry.Instance, at registry.Revision) (*registry.
 		// give the instance back to a process that was superseded.
 		old = withoutSuperseded(old, r.Instance.RegistrationID)
 	}
-	return at.Register(old, r.Instance)
+	next, err := at.Register(old, r.Instance)
+	if err != nil || !r.HasReport() {
+		return next, err
+	}
+	return at.RegisterReport(old, next, r.Report), nil
 }
 
 // withoutSuperseded returns an instance that does not list a process as superseded.
