@@ -87,6 +87,7 @@ type Client struct {
 	registrations *registrations
 	counter       *traffic.Counter
 	identity      *mtls.Identity // nil without [Config.Identity]
+	serving       sync.Map       // has the [lifecycle.Reporter] of each running [Client.Serve] as a key
 
 	ctx     context.Context // of the background work; ends with the cause [ErrClosed]
 	stop    context.CancelCauseFunc

@@ -1,11 +1,11 @@
 package client
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
+	"github.com/musterhq/muster/internal/client/held"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -40,18 +40,22 @@ type HoldError struct {
 
 // Error explains why the instance is not ready. The message omits Elapsed and Duration, so it stays
 // the same as long as the reason does.
-func (e *HoldError) Error() string {
-	text := fmt.Sprintf("%s %s is the canary and is waiting to be accepted or rejected", e.Service, e.Version)
-	switch {
-	case registry.ValidateVersion(e.Version) != nil:
-		text = e.Service + " is treated as rejected, because its version cannot be rolled out"
-	case e.State == registry.RolloutRolledBack:
-		text = fmt.Sprintf("%s %s was rejected", e.Service, e.Version)
+func (e *HoldError) Error() string { return e.internal().Error() }
+
+// As supports [errors.As]. It is for Muster's own use and may change in any release.
+func (e *HoldError) As(target any) bool {
+	internal, ok := target.(*held.Error)
+	if ok {
+		*internal = e.internal()
 	}
-	if e.detail == "" {
-		return text
+	return ok
+}
+
+func (e *HoldError) internal() held.Error {
+	return held.Error{
+		Service: e.Service, Version: e.Version, State: e.State,
+		Pending: e.Pending, Elapsed: e.Elapsed, Duration: e.Duration, Detail: e.detail,
 	}
-	return text + ": " + e.detail
 }
 
 // holdState says whether a rollout holds the instance back, according to the last successful read.

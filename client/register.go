@@ -88,22 +88,8 @@ func AsUnhealthy(output string) RegisterOption {
 func (c *Client) Register(
 	ctx context.Context, instance registry.Instance, opts ...RegisterOption,
 ) (_ *Registration, err error) {
-	options := registerOptions{lease: registry.Lease{TTL: registry.Duration(DefaultTTL)}}
-	if instance.Lease != nil {
-		options.lease = *instance.Lease
-		options.lease.TTL = cmp.Or(options.lease.TTL, registry.Duration(DefaultTTL))
-	}
-	for _, set := range opts {
-		set(&options)
-	}
-	options.lease.DeregisterAfter = cmp.Or(options.lease.DeregisterAfter, registry.Duration(DefaultDeregisterAfter))
-	instance.Lease = &options.lease
-	instance.RegistrationID = c.registrations.id
-	document := instance.Normalize()
-	if c.registrations.listenerOf(document.Service) != nil {
-		document.Identity = true
-	}
-	if err := document.Validate(); err != nil {
+	document, options, err := c.documentOf(instance, opts)
+	if err != nil {
 		return nil, fmt.Errorf("register: %w", err)
 	}
 
@@ -133,6 +119,28 @@ func (c *Client) Register(
 		return nil, fmt.Errorf("register %s %s: %w", document.Service, document.ID, err)
 	}
 	return call.registration, nil
+}
+
+// documentOf returns the document that registers an instance, and an error if that is invalid.
+func (c *Client) documentOf(
+	instance registry.Instance, opts []RegisterOption,
+) (registry.Instance, registerOptions, error) {
+	options := registerOptions{lease: registry.Lease{TTL: registry.Duration(DefaultTTL)}}
+	if instance.Lease != nil {
+		options.lease = *instance.Lease
+		options.lease.TTL = cmp.Or(options.lease.TTL, registry.Duration(DefaultTTL))
+	}
+	for _, set := range opts {
+		set(&options)
+	}
+	options.lease.DeregisterAfter = cmp.Or(options.lease.DeregisterAfter, registry.Duration(DefaultDeregisterAfter))
+	instance.Lease = &options.lease
+	instance.RegistrationID = c.registrations.id
+	document := instance.Normalize()
+	if c.registrations.listenerOf(document.Service) != nil {
+		document.Identity = true
+	}
+	return document, options, document.Validate()
 }
 
 // register is the owner's part of [Client.Register]. If report is nil, the latest one stays.

@@ -63,7 +63,6 @@ func run(ctx context.Context, listen string, nodes []string, version string, bro
 	if err != nil {
 		return err
 	}
-	address := listener.Addr().(*net.TCPAddr)
 
 	routes := http.NewServeMux()
 	routes.HandleFunc("POST /charge", func(w http.ResponseWriter, _ *http.Request) {
@@ -72,39 +71,13 @@ func run(ctx context.Context, listen string, nodes []string, version string, bro
 			return
 		}
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(map[string]string{"charged_by": address.String()})
+		_ = json.NewEncoder(w).Encode(map[string]string{"charged_by": listener.Addr().String()})
 	})
 	// mesh.Handler propagates the trace context of incoming requests.
-	handler := mesh.Handler(routes)
-	server := &http.Server{Handler: handler, ReadHeaderTimeout: 5 * time.Second}
-	served := make(chan error, 1)
-	go func() { served <- server.Serve(listener) }()
+	server := &http.Server{Handler: mesh.Handler(routes), ReadHeaderTimeout: 5 * time.Second}
 
-	// The client keeps the instance registered until it is drained.
-	instance := registry.Instance{
-		Service:  "payments",
-		Address:  address.IP.String(),
-		Port:     address.Port,
-		Metadata: map[string]string{"version": version},
-	}
-	registration, err := muster.Register(ctx, instance)
-	if err != nil {
-		return err
-	}
-	slog.Info("payments is listening", "url", "http://"+address.String())
-	select {
-	case err := <-served:
-		return err
-	case <-ctx.Done():
-	}
-
-	// Drain returns once all clients have stopped sending traffic to this instance.
-	drainCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	if err := registration.Drain(drainCtx); err != nil {
-		slog.Warn("some clients may still call this instance", "error", err)
-	}
-	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	return server.Shutdown(shutdownCtx)
+	// Serve keeps the instance registered. When ctx is done, it waits until all callers have moved to
+	// other instances, and then shuts the server down.
+	instance := registry.Instance{Service: "payments", Metadata: map[string]string{"version": version}}
+	return muster.Serve(ctx, instance, listener, server)
 }

@@ -12,6 +12,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"os/signal"
@@ -22,6 +23,7 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/client/mesh"
 	"github.com/musterhq/muster/examples/traces"
+	"github.com/musterhq/muster/registry"
 )
 
 // localNodes lists the three nodes that 'muster dev' starts.
@@ -67,17 +69,12 @@ func run(ctx context.Context, listen string, nodes []string) error {
 		w.Header().Set("Content-Type", "application/json")
 		_, _ = w.Write(receipt)
 	})
-	server := &http.Server{Addr: listen, Handler: mesh.Handler(routes), ReadHeaderTimeout: 5 * time.Second}
-	served := make(chan error, 1)
-	go func() { served <- server.ListenAndServe() }()
-	select {
-	case err := <-served:
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", listen)
+	if err != nil {
 		return err
-	case <-ctx.Done():
 	}
-	shutdownCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
-	defer cancel()
-	return server.Shutdown(shutdownCtx)
+	server := &http.Server{Handler: mesh.Handler(routes), ReadHeaderTimeout: 5 * time.Second}
+	return muster.Serve(ctx, registry.Instance{Service: "shop"}, listener, server)
 }
 
 // charge calls the payments service. The trace context is propagated through ctx.

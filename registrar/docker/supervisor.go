@@ -9,6 +9,7 @@ import (
 	"os"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/registrar"
 )
@@ -41,7 +42,7 @@ type Connection struct {
 
 	// Follow keeps the instances of an owner equal to the lists of a source, until the source
 	// returns. It gets the source from newSource.
-	Follow func(ctx context.Context, owner string, newSource func(registrar.AddressWatch) registrar.Source) error
+	Follow func(ctx context.Context, owner string, newSource func(lifecycle.AddressWatch) registrar.Source) error
 }
 
 // Identify sets the name and the address of the engine, which together name the owner of the
@@ -108,7 +109,7 @@ func (s *Supervisor) follow(ctx context.Context, c Connection, usesDefaults bool
 
 // source follows the engine and the local address. Without an Address, a change of the local
 // address ends it with errAddressChanged.
-func (s *Supervisor) source(watch registrar.AddressWatch) registrar.Source {
+func (s *Supervisor) source(watch lifecycle.AddressWatch) registrar.Source {
 	return func(ctx context.Context, update func([]registrar.Entry, error)) (err error) {
 		follow := func(ctx context.Context) { err = s.Engine.Follow(ctx, update) }
 		for {

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/registrar"
@@ -61,7 +62,7 @@ func (s *supervised) localAddress(context.Context) (string, error) {
 }
 
 func (s *supervised) followSource(
-	ctx context.Context, owner string, newSource func(registrar.AddressWatch) registrar.Source,
+	ctx context.Context, owner string, newSource func(lifecycle.AddressWatch) registrar.Source,
 ) error {
 	s.note("follow " + owner)
 	watch := func(ctx context.Context, _ string) (string, error) {

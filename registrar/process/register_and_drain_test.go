@@ -19,8 +19,9 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/clienttest"
+	"github.com/musterhq/muster/internal/client/lifecycle"
+	"github.com/musterhq/muster/internal/sdnotify"
 	"github.com/musterhq/muster/internal/testutil"
-	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -53,7 +54,7 @@ func newFixture(t *testing.T) *fixture {
 		CheckAccess: func() error { return nil },
 		SetAddress:  func(context.Context, *registry.Instance) error { return nil },
 		Observe:     func(ctx context.Context, _ *client.Registration) { <-ctx.Done() },
-		Readiness:   &ReadinessReporter{Notify: f.notify, Log: func(string) {}},
+		Readiness:   &lifecycle.Reporter{Notify: f.notify, Log: func(string) {}},
 		OnRetry:     func(error) {},
 		OnError:     func(err error) { t.Errorf("got %v, want no error", err) },
 	}
@@ -61,7 +62,7 @@ func newFixture(t *testing.T) *fixture {
 }
 
 func (f *fixture) notify(message string) {
-	if message == systemd.Ready {
+	if message == sdnotify.Ready {
 		close(f.ready)
 	}
 }

@@ -16,10 +16,9 @@ import (
 	"os/exec"
 	"time"
 
-	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/internal/concurrent"
-	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/process/systemd"
 	"github.com/musterhq/muster/registry"
 )
@@ -29,28 +28,19 @@ import (
 // has returned. A callback that takes a context must return when the context ends, because shutdown
 // waits for it.
 type Config struct {
-	Client    *client.Client    // is not closed
-	API       *apiclient.Client // for single requests to the same cluster; is not closed
-	CacheFile string            // that of Client, or ""
-	Instance  registry.Instance
-	WatchPort bool // register only when the port accepts TCP connections, and report when it refuses them
+	lifecycle.Config
+
+	Client    *client.Client // of the same cluster as API; is not closed
+	WatchPort bool           // register only when the port accepts TCP connections, and report when it refuses them
 
 	// Application is where the application listens behind a forwarder, and otherwise the zero value.
 	Application netip.AddrPort
 
 	StopSignal    StopSignal    // only for [Run]
-	Drain         time.Duration // longest time that a stop waits for the drain
 	ShutdownDelay time.Duration // how long a stop waits after the drain
 
-	// CheckAccess runs first, and must return soon. Its error does not stop the registration.
+	// CheckAccess runs first, and must return soon. Its error only goes to OnError.
 	CheckAccess func() error
-
-	// SetAddress sets the address of the instance if it is missing.
-	// It is retried until it succeeds.
-	SetAddress func(context.Context, *registry.Instance) error
-
-	// WatchAddress tells when the instance must be registered at another address.
-	WatchAddress registrar.AddressWatch
 
 	// CheckForwarder returns an error while the forwarder cannot serve the instance, whose address
 	// may still be empty. It may add metadata to the instance. It is retried until it succeeds,
@@ -60,16 +50,6 @@ type Config struct {
 
 	// Observe follows each registration, and must block until the context ends.
 	Observe func(context.Context, *client.Registration)
-
-	// Readiness is told when the start is complete: when the registration is ready, as in
-	// [client.Registration.AwaitReady], or when the application listens and the registry is down.
-	Readiness *ReadinessReporter
-
-	// OnRetry gets the reason why the instance is not registered yet.
-	OnRetry func(error)
-
-	// OnError gets all other problems, such as the error of CheckAccess or of a drain.
-	OnError func(error)
 }
 
 // Run starts command as a child, passes on signals to it, and keeps it registered until it exits.
@@ -82,7 +62,8 @@ type Config struct {
 // an [ErrExposed] if it has terminated the child for that reason, and another error if it can't
 // wait. As PID 1, Run reaps all children, so nothing else may wait for a child at the same time.
 func Run(ctx context.Context, command *exec.Cmd, c Config) error {
-	k := &keeper{Config: c, hasChild: true}
+	k := newKeeper(c)
+	k.hasChild = true
 	child, err := startChild(ctx, command)
 	if err != nil {
 		k.reportFailedStart(ctx, exitOf(err))
@@ -117,18 +98,18 @@ func Launch() error {
 // RunUnregistered is like [Run], but registers nothing. It calls onStarted when the child runs, and
 // then completes the start.
 func RunUnregistered(
-	ctx context.Context, command *exec.Cmd, stop StopSignal, readiness *ReadinessReporter, onStarted func(),
+	ctx context.Context, command *exec.Cmd, stop StopSignal, readiness *lifecycle.Reporter, onStarted func(),
 ) error {
 	child, err := startChild(ctx, command)
 	if err != nil {
 		return err
 	}
 	onStarted()
-	readiness.reportStarted()
+	readiness.ReportStarted()
 	return child.wait(context.WithoutCancel(ctx), stopHandler{
 		signal:     stop,
-		beforeStop: func(context.Context) { readiness.reportStopping() },
-		afterQuit:  readiness.reportRunning,
+		beforeStop: func(context.Context) { readiness.ReportStopping() },
+		afterQuit:  readiness.ReportRunning,
 	})
 }
 
@@ -137,7 +118,8 @@ func RunUnregistered(
 func KeepRegistered(ctx context.Context, c Config) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	k := &keeper{Config: c, abort: func(context.Context) { cancel() }}
+	k := newKeeper(c)
+	k.abort = func(context.Context) { cancel() }
 	k.stop = concurrent.Start(ctx, k.run)
 	ReapOrphans(ctx)
 	<-ctx.Done()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/internal/client/sockets"
 	"github.com/musterhq/muster/internal/ipaddr"
 	"github.com/musterhq/muster/registry"
@@ -44,7 +45,7 @@ type predecessor struct {
 // awaitTakeover waits until rule 1 allows the registration, and returns the option for it.
 // It returns false if ctx ends first.
 func (k *keeper) awaitTakeover(ctx context.Context) (option client.RegisterOption, ok bool) {
-	ok = k.retry(ctx, retryTimes{interval: takeoverInterval}, func() (err error) {
+	ok = k.Retry(ctx, lifecycle.RetryTimes{Interval: takeoverInterval}, func() (err error) {
 		option, err = k.decideTakeover(ctx)
 		return err
 	})
@@ -58,7 +59,7 @@ func (k *keeper) decideTakeover(ctx context.Context) (client.RegisterOption, err
 	own, _ := sockets.SplitOwn(listening)
 	holdsPort := len(own) > 0
 	stored, err := k.readInstance(ctx)
-	k.markReadyOnOutage(ctx, err)
+	k.life.MarkReadyOnOutage(ctx, err)
 	switch {
 	case stored == nil && holdsPort:
 		// This includes a failed read, because the process that holds the port may always register.
@@ -155,7 +156,7 @@ func (k *keeper) handBackToPredecessor(ctx context.Context) {
 // replaceOwn replaces the stored instance, but only if it still belongs to this process.
 func (k *keeper) replaceOwn(ctx context.Context, replacement registry.Instance) error {
 	stored, err := k.readInstance(ctx)
-	if stored == nil || stored.RegistrationID != k.registration.Instance().RegistrationID {
+	if stored == nil || stored.RegistrationID != k.life.Registration.Instance().RegistrationID {
 		return err
 	}
 	_, err = apiclient.Do(ctx, k.API, apiclient.ReplaceUnchanged(*stored, replacement))

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/internal/client/sockets"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ipaddr"
@@ -26,7 +27,7 @@ const (
 
 // awaitPort returns false if ctx ends before the port of the instance is open.
 func (k *keeper) awaitPort(ctx context.Context) bool {
-	return k.retry(ctx, retryTimes{interval: startInterval, quiet: slowStartupThreshold}, func() error {
+	return k.Retry(ctx, lifecycle.RetryTimes{Interval: startInterval, Quiet: lifecycle.SlowStartup}, func() error {
 		if k.CheckForwarder != nil {
 			if err := k.checkForwarder(ctx); err != nil {
 				return err
@@ -87,9 +88,8 @@ func (k *keeper) checkForwarder(ctx context.Context) error {
 	return err
 }
 
-// listensAtAnyAddress stands in for [keeper.awaitPort] while the address of the instance is
-// unknown.
-func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
+// CanServe implements [lifecycle.Application]. It stands in for [keeper.awaitPort].
+func (k *keeper) CanServe(ctx context.Context) bool {
 	if k.CheckForwarder != nil {
 		return k.checkForwarder(ctx) == nil
 	}
@@ -107,7 +107,7 @@ func (k *keeper) listensAtAnyAddress(ctx context.Context) bool {
 // service out of discovery.
 func (k *keeper) reportPort(ctx context.Context, r *client.Registration) {
 	open := true
-	k.Readiness.setPortClosed(false)
+	k.Readiness.SetUnhealthy(false)
 	for concurrent.Sleep(ctx, portInterval) {
 		// An open port is no result of a ttl check, so the reports are only about the instance. Their
 		// errors are ignored, because the client retries a report that has failed.
@@ -115,11 +115,11 @@ func (k *keeper) reportPort(ctx context.Context, r *client.Registration) {
 		switch {
 		case open && errors.Is(err, syscall.ECONNREFUSED):
 			open = false
-			k.Readiness.setPortClosed(true)
+			k.Readiness.SetUnhealthy(true)
 			_ = r.ReportCheck(ctx, "", registry.Unhealthy, "port is refusing connections")
 		case !open && err == nil:
 			open = true
-			k.Readiness.setPortClosed(false)
+			k.Readiness.SetUnhealthy(false)
 			_ = r.ReportCheck(ctx, "", registry.Healthy, "")
 		}
 	}

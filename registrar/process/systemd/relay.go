@@ -10,7 +10,7 @@ import (
 // discovery, and systemd would ignore it unless the unit had NotifyAccess=all.
 type Relay struct {
 	Socket    string      // systemd's
-	IsStarted func() bool // whether this process has sent [Ready]
+	IsStarted func() bool // whether this process has sent READY=1
 	OnError   func(error) // gets the errors of [Notify]
 }
 

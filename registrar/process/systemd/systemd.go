@@ -1,28 +1,21 @@
-// Package systemd reports a process's readiness and status to systemd using the sd_notify protocol.
-// It also lets a child process use the notifications, the watchdog and the sockets of the unit.
+// Package systemd reports a node's readiness and status to systemd. It also lets a child process
+// use the notifications, the watchdog and the sockets of the unit.
 package systemd
 
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
-	"net"
-	"strings"
 	"sync"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/musterhq/muster/internal/sdnotify"
 )
 
-const (
-	// statusInterval is how often a node checks whether its status for systemd has changed.
-	statusInterval = 250 * time.Millisecond
-
-	// notifyTimeout limits how long a message may wait while systemd does not read its socket, as
-	// during a reload of many units.
-	notifyTimeout = 10 * time.Second
-)
+// statusInterval is how often a node checks whether its status for systemd has changed.
+const statusInterval = 250 * time.Millisecond
 
 // Report keeps systemd informed about a node until ctx ends, and then reports that the node stops.
 // send delivers a message of the protocol sd_notify(3).
@@ -56,44 +49,26 @@ func Report(ctx context.Context, ready func() error, send func(message string) e
 	}
 }
 
-// Ready is the message that completes a start.
-const Ready = "READY=1\nSTATUS=ready"
-
 // statusMessage returns the message for systemd.
 // notReady is the reason why the node is not ready, or nil.
 func statusMessage(notReady error) string {
 	if notReady == nil {
-		return Ready
+		return sdnotify.Ready
 	}
-	return Status(notReady.Error())
-}
-
-// Status returns the message that sets the text which `systemctl status` shows.
-func Status(text string) string {
-	// Each line is a command for systemd, and systemd drops messages of more than 4 KiB.
-	return fmt.Sprintf("STATUS=%.1000s", strings.ReplaceAll(text, "\n", "; "))
-}
-
-// ExtendTimeout returns the message that lets a start take at least this much longer.
-func ExtendTimeout(d time.Duration) string {
-	return fmt.Sprint("EXTEND_TIMEOUT_USEC=", d.Microseconds())
+	return sdnotify.Status(notReady.Error())
 }
 
 // Notify sends a message to the socket that systemd has named in NOTIFY_SOCKET. It attaches copies of
 // the file descriptors.
 func Notify(socket, message string, descriptors ...int) error {
-	conn, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: socket})
+	if len(descriptors) == 0 {
+		return sdnotify.Send(socket, message)
+	}
+	conn, err := sdnotify.Dial(socket)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = conn.Close() }()
-	if err := conn.SetWriteDeadline(time.Now().Add(notifyTimeout)); err != nil {
-		return err
-	}
-	if len(descriptors) == 0 {
-		_, err = conn.Write([]byte(message))
-		return err
-	}
 	// WriteMsgUnix refuses a datagram socket that is connected.
 	raw, _ := conn.SyscallConn() // It fails only for a nil connection.
 	timeoutErr := raw.Write(func(fd uintptr) (isDone bool) {

@@ -18,6 +18,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/cmd/muster/internal/ports"
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/sdnotify"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/registrar/process"
 	"github.com/musterhq/muster/registrar/process/systemd"
@@ -225,8 +226,8 @@ func runServer(ctx context.Context, p *cli.Program, c server.Config, startNode S
 	if err != nil {
 		return IgnoreIfDone(ctx, err)
 	}
-	if socket := p.Getenv("NOTIFY_SOCKET"); socket != "" {
-		notify := func(message string) error { return systemd.Notify(socket, message) }
+	if socket := p.Getenv(sdnotify.SocketVariable); socket != "" {
+		notify := func(message string) error { return sdnotify.Send(socket, message) }
 		defer concurrent.Start(ctx, func(ctx context.Context) { systemd.Report(ctx, n.Ready, notify, c.Logger) })()
 	}
 	select {

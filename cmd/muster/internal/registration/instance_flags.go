@@ -10,7 +10,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
-	"github.com/musterhq/muster/registrar"
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -118,7 +118,7 @@ func setAddress(ctx context.Context, p *cli.Program, address *string) (err error
 }
 
 // watchAddress returns the watch for the default of --address, or nil if the flag is set.
-func watchAddress(sdk *client.Client, flag string) registrar.AddressWatch {
+func watchAddress(sdk *client.Client, flag string) lifecycle.AddressWatch {
 	if flag != "" {
 		return nil
 	}

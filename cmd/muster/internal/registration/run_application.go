@@ -17,6 +17,7 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/cmd/muster/internal/ports"
 	"github.com/musterhq/muster/cmd/muster/internal/sidecar"
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registrar/process"
@@ -41,7 +42,7 @@ func (r *runFlags) run(ctx context.Context, p *cli.Program) (err error) {
 		if err != nil {
 			return err
 		}
-		defer ports.ServeHTTP(ctx, listener, readiness)()
+		defer ports.ServeHTTP(ctx, listener, lifecycle.Probe(readiness.IsReady))()
 	}
 	var config proxy.Config
 	if r.withProxy {
@@ -157,7 +158,7 @@ func describeProxy(config proxy.Config) string {
 }
 
 func (r *runFlags) runUnregistered(
-	ctx context.Context, p *cli.Program, child *exec.Cmd, readiness *process.ReadinessReporter,
+	ctx context.Context, p *cli.Program, child *exec.Cmd, readiness *lifecycle.Reporter,
 ) error {
 	return process.RunUnregistered(ctx, child, r.stopSignal, readiness, func() {
 		if err := p.Connection.CheckAccess(ctx); err != nil {
@@ -168,7 +169,7 @@ func (r *runFlags) runUnregistered(
 
 // runRegistered keeps the application registered. child is nil if the application already runs.
 func (r *runFlags) runRegistered(
-	ctx context.Context, p *cli.Program, sdk *client.Client, child *exec.Cmd, readiness *process.ReadinessReporter,
+	ctx context.Context, p *cli.Program, sdk *client.Client, child *exec.Cmd, readiness *lifecycle.Reporter,
 	proxyAddresses string,
 ) error {
 	apiClient, err := p.Connection.Client()

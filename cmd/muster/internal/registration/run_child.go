@@ -11,19 +11,17 @@ import (
 
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/internal/sdnotify"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/proxy/proxyenv"
-	"github.com/musterhq/muster/registrar/process"
 	"github.com/musterhq/muster/registrar/process/systemd"
 )
 
-// notifySocket is the environment variable that names systemd's socket for readiness messages.
-const notifySocket = "NOTIFY_SOCKET"
-
 // privateVariables are not passed to the application. The token may write other services, and debug
 // pages and crash reports show the environment. For the socket, see [systemd.Relay].
-var privateVariables = []string{apiclient.EnvToken, notifySocket}
+var privateVariables = []string{apiclient.EnvToken, sdnotify.SocketVariable}
 
 // newChild returns nil without a command. The child writes directly to the terminal or pipe.
 func (r *runFlags) newChild(ctx context.Context, p *cli.Program) *exec.Cmd {
@@ -54,20 +52,16 @@ func (r *runFlags) variables(config proxy.Config) []string {
 
 // connectSupervisor returns a reporter that logs to stderr. If the unit listens to notifications, it
 // gets those of the reporter and of the child, which may be nil. The caller must call stop.
-func connectSupervisor(p *cli.Program, child *exec.Cmd) (_ *process.ReadinessReporter, stop func()) {
+func connectSupervisor(p *cli.Program, child *exec.Cmd) (_ *lifecycle.Reporter, stop func()) {
 	log := func(line string) { fmt.Fprintf(p.Stderr, "muster: %s\n", escape.Line(line)) }
-	readiness := &process.ReadinessReporter{Log: log}
-	socket := p.Getenv(notifySocket)
+	readiness := &lifecycle.Reporter{Log: log}
+	socket := p.Getenv(sdnotify.SocketVariable)
 	if socket == "" {
 		return readiness, func() {}
 	}
 	var warnOnce sync.Once
 	warn := func(err error) { warnOnce.Do(func() { log("failed to notify systemd: " + err.Error()) }) }
-	readiness.Notify = func(message string) {
-		if err := systemd.Notify(socket, message); err != nil {
-			warn(err)
-		}
-	}
+	readiness.Notify = sdnotify.Sender(socket, warn)
 	if child == nil {
 		return readiness, func() {}
 	}
@@ -76,6 +70,6 @@ func connectSupervisor(p *cli.Program, child *exec.Cmd) (_ *process.ReadinessRep
 		log("the application cannot send notifications to systemd: " + err.Error())
 		return readiness, func() {}
 	}
-	child.Env = append(child.Env, notifySocket+"="+childSocket)
+	child.Env = append(child.Env, sdnotify.SocketVariable+"="+childSocket)
 	return readiness, stop
 }

@@ -12,12 +12,10 @@ import (
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/cmd/muster/internal/ports"
 	"github.com/musterhq/muster/cmd/muster/internal/sidecar"
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registrar/process"
 )
-
-// defaultRunDrain leaves the process most of the 10 s that container runtimes allow for a stop.
-const defaultRunDrain = 3 * time.Second
 
 // runFlags holds the flags and arguments of 'muster run', and the ports and the forwarder that the
 // command sets up from them.
@@ -110,7 +108,7 @@ func (r *runFlags) addSettingsTo(settings *pflag.FlagSet) {
 	settings.Lookup("zone").Usage = "zone that the instance runs in; the proxy prefers instances in this zone"
 	settings.BoolVar(&r.watchPort, "watch-port", true,
 		"stay in discovery only while the port accepts TCP connections")
-	settings.DurationVar(&r.drain, "drain", defaultRunDrain,
+	settings.DurationVar(&r.drain, "drain", lifecycle.DefaultDrain,
 		"time limit for the deregistration before a stop signal")
 	settings.DurationVar(&r.shutdownDelay, "shutdown-delay", 0,
 		"extra delay before a stop signal, for callers such as Traefik and DNS clients")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
+	"github.com/musterhq/muster/internal/client/lifecycle"
 	"github.com/musterhq/muster/registrar"
 	"github.com/musterhq/muster/registrar/docker"
 	"github.com/musterhq/muster/registry"
@@ -102,7 +103,7 @@ func (f *dockerFlags) newSupervisor(p *cli.Program, engine *docker.Engine) *dock
 }
 
 func dockerConnection(p *cli.Program, s runningSync) docker.Connection {
-	follow := func(ctx context.Context, owner string, newSource func(registrar.AddressWatch) registrar.Source) error {
+	follow := func(ctx context.Context, owner string, newSource func(lifecycle.AddressWatch) registrar.Source) error {
 		sdk, err := p.Connection.SDKClient(client.Config{})
 		if err != nil {
 			return err

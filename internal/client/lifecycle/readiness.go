@@ -1,4 +1,4 @@
-package process
+package lifecycle
 
 import (
 	"context"
@@ -6,15 +6,17 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/internal/client/held"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/escape"
 )
 
+// registrationInterval is how often [Keeper.awaitReady] looks whether the registration has succeeded.
+const registrationInterval = 100 * time.Millisecond
+
 // awaitReady waits until the registration is ready, and then tells the supervisor that startup is
 // complete. That is the signal for a rolling restart to stop the next instance.
-func (k *keeper) awaitReady(ctx context.Context) {
+func (k *Keeper[R]) awaitReady(ctx context.Context) {
 	if k.Readiness.HasStarted() {
 		return // A process that was ready once is never held.
 	}
@@ -22,18 +24,18 @@ func (k *keeper) awaitReady(ctx context.Context) {
 		// The hold began before this registration, which may be for a new address. Until the
 		// registration has succeeded, AwaitReady may know nothing about the hold, and would return
 		// during a registry outage.
-		for !k.isRegistered() && concurrent.Sleep(ctx, startInterval) {
+		for !k.isRegistered() && concurrent.Sleep(ctx, registrationInterval) {
 		}
 	}
 	start := time.Now()
 	isLogged := false
-	err := k.registration.AwaitReady(ctx, func(reason error) {
+	err := k.Registration.AwaitReady(ctx, func(reason error) {
 		k.Readiness.reportWaiting(reason)
 
-		// Holds are logged by the reporter, and registration errors by [Config.Observe].
-		_, isHeld := errors.AsType[*client.HoldError](reason)
+		// Holds are logged by the reporter, and registration errors by the application.
+		_, isHeld := errors.AsType[held.Error](reason)
 		isLoggedElsewhere := isHeld || !k.isRegistered()
-		isDue := !isLogged && time.Since(start) >= slowStartupThreshold
+		isDue := !isLogged && time.Since(start) >= SlowStartup
 		if isDue && !isLoggedElsewhere {
 			isLogged = true
 			why := escape.Command("muster why %s", k.Instance.Service)
@@ -41,17 +43,17 @@ func (k *keeper) awaitReady(ctx context.Context) {
 		}
 	})
 	if err == nil {
-		k.Readiness.reportStarted()
+		k.Readiness.ReportStarted()
 	}
 }
 
 // isRegistered reports whether the current registration has succeeded at least once.
-func (k *keeper) isRegistered() bool { return !k.registration.Status().LastHeartbeat.IsZero() }
+func (k *Keeper[R]) isRegistered() bool { return k.Registration.Instance().CreateIndex > 0 }
 
-// markReadyOnOutage completes the start if the registry is down. err is the result of a request
+// MarkReadyOnOutage completes the start if the registry is down. err is the result of a request
 // that precedes the registration. Waiting out an outage would only make systemd kill an application
 // that its callers still have in their caches.
-func (k *keeper) markReadyOnOutage(ctx context.Context, err error) {
+func (k *Keeper[R]) MarkReadyOnOutage(ctx context.Context, err error) {
 	if ctx.Err() != nil || k.Readiness.HasStarted() || k.Readiness.wasHeld() { // An outage never ends a hold.
 		return
 	}
@@ -62,8 +64,8 @@ func (k *keeper) markReadyOnOutage(ctx context.Context, err error) {
 	state := held.DuringOutage(ctx, k.API, held.RecordsBeside(k.CacheFile), &own)
 	switch {
 	case state != "":
-		k.Readiness.reportWaiting(&client.HoldError{Service: own.Service, Version: own.Version(), State: state})
+		k.Readiness.reportWaiting(held.Error{Service: own.Service, Version: own.Version(), State: state})
 	case ctx.Err() == nil:
-		k.Readiness.reportStarted()
+		k.Readiness.ReportStarted()
 	}
 }

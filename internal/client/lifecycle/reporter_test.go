@@ -1,4 +1,4 @@
-package process
+package lifecycle
 
 import (
 	"errors"
@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/musterhq/muster/client"
-	"github.com/musterhq/muster/registrar/process/systemd"
+	"github.com/musterhq/muster/internal/client/held"
+	"github.com/musterhq/muster/internal/sdnotify"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -27,14 +27,14 @@ func TestStartTimeoutIsExtendedOnlyWhileAHoldIsPending(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			messages := make(chan string, 1000)
-			r := &ReadinessReporter{Notify: func(m string) { messages <- m }, Log: func(string) {}}
+			r := &Reporter{Notify: func(m string) { messages <- m }, Log: func(string) {}}
 			r.reportWaiting(c.reason)
 			if status := <-messages; !strings.Contains(status, c.status) {
 				t.Errorf("%v: got %q, want %q in it", c.reason, status, c.status)
 			}
 			time.Sleep(time.Second)
 			r.reportWaiting(rejected(false))
-			isExtended := len(messages) > 1 && <-messages == systemd.ExtendTimeout(startExtension)
+			isExtended := len(messages) > 1 && <-messages == sdnotify.ExtendTimeout(startExtension)
 			if isExtended != c.isExtended {
 				t.Errorf("%v: the start timeout is extended: %t, want %t", c.reason, isExtended, c.isExtended)
 			}
@@ -49,24 +49,24 @@ func TestStartTimeoutIsExtendedOnlyWhileAHoldIsPending(t *testing.T) {
 }
 
 func canaryAfter(elapsed time.Duration) error {
-	return &client.HoldError{
+	return held.Error{
 		Service: "shop", Version: "2", State: registry.RolloutRunning,
 		Pending: true, Elapsed: elapsed, Duration: 4 * time.Minute,
 	}
 }
 
 func rejected(isPending bool) error {
-	return &client.HoldError{Service: "shop", Version: "2", State: registry.RolloutRolledBack, Pending: isPending}
+	return held.Error{Service: "shop", Version: "2", State: registry.RolloutRolledBack, Pending: isPending}
 }
 
 func TestEachChangeOfAHoldIsLoggedOnce(t *testing.T) {
 	var lines []string
-	r := &ReadinessReporter{Log: func(line string) { lines = append(lines, line) }}
+	r := &Reporter{Log: func(line string) { lines = append(lines, line) }}
 	reasons := []error{canaryAfter(time.Second), canaryAfter(time.Minute), rejected(false), rejected(false)}
 	for _, reason := range reasons {
 		r.reportWaiting(reason)
 	}
-	r.reportStarted()
+	r.ReportStarted()
 	r.reportWaiting(rejected(false))
 	if len(lines) != 3 {
 		t.Errorf("got %q, want one line each for the canary, the rejection and the end of the hold", lines)
@@ -74,21 +74,21 @@ func TestEachChangeOfAHoldIsLoggedOnce(t *testing.T) {
 }
 
 func TestReadinessProbe(t *testing.T) {
-	r := &ReadinessReporter{Log: func(string) {}}
+	r := &Reporter{Log: func(string) {}}
 	for _, step := range []struct {
 		name   string
 		do     func()
 		status int
 	}{
 		{"held", func() { r.reportWaiting(canaryAfter(0)) }, http.StatusServiceUnavailable},
-		{"started", r.reportStarted, http.StatusOK},
-		{"port closed", func() { r.setPortClosed(true) }, http.StatusServiceUnavailable},
-		{"port open again", func() { r.setPortClosed(false) }, http.StatusOK},
-		{"stopping", r.reportStopping, http.StatusServiceUnavailable},
+		{"started", r.ReportStarted, http.StatusOK},
+		{"unhealthy", func() { r.SetUnhealthy(true) }, http.StatusServiceUnavailable},
+		{"healthy again", func() { r.SetUnhealthy(false) }, http.StatusOK},
+		{"stopping", r.ReportStopping, http.StatusServiceUnavailable},
 	} {
 		step.do()
 		response := httptest.NewRecorder()
-		r.ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/", nil))
+		Probe(r.IsReady).ServeHTTP(response, httptest.NewRequest(http.MethodGet, "/", nil))
 		if response.Code != step.status {
 			t.Errorf("%s: got %d, want %d", step.name, response.Code, step.status)
 		}

@@ -1,4 +1,4 @@
-package process
+package lifecycle
 
 import (
 	"context"
@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/client/held"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/escape"
-	"github.com/musterhq/muster/registrar/process/systemd"
+	"github.com/musterhq/muster/internal/sdnotify"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -28,70 +28,77 @@ const (
 	extensionInterval = 20 * time.Millisecond
 )
 
-// ReadinessReporter reports the readiness of the application to the supervisor of muster run: to
-// systemd with messages, and to others as an [http.Handler]. It is safe for concurrent use.
-type ReadinessReporter struct {
-	Notify func(message string) // delivers a message of the protocol sd_notify(3); nil without systemd
-	Log    func(line string)    // gets each change of a hold
+// Reporter reports the readiness of an application to its supervisor: to systemd with messages, and to
+// others through a [Probe]. It is safe for concurrent use.
+type Reporter struct {
+	Notify    func(message string) // delivers a message of the protocol sd_notify(3); nil without systemd
+	Log       func(line string)    // gets each change of a hold
+	OnStarted func()               // is called when the start is complete; may be nil
 
 	mu            sync.Mutex
 	isStarted     bool
-	isPortClosed  bool
+	isUnhealthy   bool
 	isStopping    bool
 	lastStatus    string // the last status that was sent to systemd
 	lastHold      string // the last description of a hold that was logged; "" if there was no hold
 	stopExtending func() // nil unless the start timeout is being extended
 }
 
-// ServeHTTP responds with 200 once the start is complete, as long as the application's port is open
-// and no stop has begun. Otherwise it responds with 503. It gives no reason, because anybody may
-// ask.
-func (r *ReadinessReporter) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+// IsReady reports whether the start is complete, the application is not unhealthy, and no stop has
+// begun.
+func (r *Reporter) IsReady() bool {
 	r.mu.Lock()
-	isReady := r.isStarted && !r.isPortClosed && !r.isStopping
-	r.mu.Unlock()
-	if !isReady {
-		http.Error(w, "not ready; see the 'muster run' log for details", http.StatusServiceUnavailable)
+	defer r.mu.Unlock()
+	return r.isStarted && !r.isUnhealthy && !r.isStopping
+}
+
+// Probe is a handler that responds with 200 if the function returns true, and otherwise with 503. It
+// gives no reason, because anybody may ask.
+type Probe func() (isReady bool)
+
+func (isReady Probe) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	if !isReady() {
+		http.Error(w, "not ready; see the log for details", http.StatusServiceUnavailable)
 		return
 	}
 	fmt.Fprintln(w, "ready")
 }
 
 // reportWaiting reports why the start is not complete.
-func (r *ReadinessReporter) reportWaiting(reason error) {
+func (r *Reporter) reportWaiting(reason error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.isStarted || r.isStopping {
 		return
 	}
-	held, isHeld := errors.AsType[*client.HoldError](reason)
-	r.setExtending(isHeld && held.Pending)
+	hold, isHeld := errors.AsType[held.Error](reason)
+	r.setExtending(isHeld && hold.Pending)
 	if !isHeld {
 		r.setStatus("not ready: " + reason.Error())
 		return
 	}
 
-	text := fmt.Sprintf("%s; %s", held, adviceFor(held))
+	text := fmt.Sprintf("%s; %s", hold, adviceFor(hold))
 	if text != r.lastHold {
 		r.lastHold = text
 		r.Log("not ready: " + text)
 	}
-	if hasProgress := held.Duration > 0; hasProgress {
-		elapsed := registry.Duration(held.Elapsed.Round(time.Second))
+	if hasProgress := hold.Duration > 0; hasProgress {
+		elapsed := registry.Duration(hold.Elapsed.Round(time.Second))
 		r.setStatus(fmt.Sprintf("not ready (rollout progress %s of %s): %s",
-			elapsed, registry.Duration(held.Duration), text))
+			elapsed, registry.Duration(hold.Duration), text))
 	} else {
 		r.setStatus("not ready: " + text)
 	}
 }
 
 // setExtending starts or stops extending systemd's start timeout. The caller must hold r.mu.
-func (r *ReadinessReporter) setExtending(isWanted bool) {
+func (r *Reporter) setExtending(isWanted bool) {
 	switch {
 	case isWanted && r.stopExtending == nil && r.Notify != nil:
 		r.stopExtending = concurrent.Start(context.Background(), func(ctx context.Context) {
 			for concurrent.Sleep(ctx, extensionInterval) {
-				r.Notify(systemd.ExtendTimeout(startExtension))
+				r.Notify(sdnotify.ExtendTimeout(startExtension))
 			}
 		})
 	case !isWanted && r.stopExtending != nil:
@@ -101,28 +108,28 @@ func (r *ReadinessReporter) setExtending(isWanted bool) {
 }
 
 // adviceFor names the command that helps with a hold.
-func adviceFor(held *client.HoldError) string {
-	if registry.ValidateVersion(held.Version) != nil {
+func adviceFor(hold held.Error) string {
+	if registry.ValidateVersion(hold.Version) != nil {
 		return "set the metadata key 'version' to the version of the application"
 	}
-	if held.State == registry.RolloutRunning {
+	if hold.State == registry.RolloutRunning {
 		return fmt.Sprintf("follow the rollout with '%s'",
-			escape.Command("muster rollout status %s %s", held.Service, held.Version))
+			escape.Command("muster rollout status %s %s", hold.Service, hold.Version))
 	}
 	return fmt.Sprintf("roll back to a previously accepted version, or retry this version with '%s'",
-		escape.Command("muster rollout retry %s %s", held.Service, held.Version))
+		escape.Command("muster rollout retry %s %s", hold.Service, hold.Version))
 }
 
 // setStatus sets the text of 'systemctl status'. The caller must hold r.mu.
-func (r *ReadinessReporter) setStatus(status string) {
+func (r *Reporter) setStatus(status string) {
 	if status != r.lastStatus && r.Notify != nil {
 		r.lastStatus = status
-		r.Notify(systemd.Status(status))
+		r.Notify(sdnotify.Status(status))
 	}
 }
 
-// reportStarted completes the start. Later calls do nothing.
-func (r *ReadinessReporter) reportStarted() {
+// ReportStarted completes the start. Later calls do nothing.
+func (r *Reporter) ReportStarted() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.isStarted {
@@ -133,40 +140,45 @@ func (r *ReadinessReporter) reportStarted() {
 	if r.lastHold != "" {
 		r.Log("instance is ready and is no longer waiting for the rollout")
 	}
+	if r.OnStarted != nil {
+		r.OnStarted()
+	}
 	if r.Notify != nil {
-		r.Notify(systemd.Ready)
+		r.Notify(sdnotify.Ready)
 	}
 }
 
 // HasStarted reports whether the start is complete.
-func (r *ReadinessReporter) HasStarted() bool {
+func (r *Reporter) HasStarted() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.isStarted
 }
 
 // wasHeld reports whether a rollout has held the application at any time.
-func (r *ReadinessReporter) wasHeld() bool {
+func (r *Reporter) wasHeld() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.lastHold != ""
 }
 
-func (r *ReadinessReporter) setPortClosed(isClosed bool) {
+// SetUnhealthy records whether the application itself is known to be unable to serve.
+func (r *Reporter) SetUnhealthy(isUnhealthy bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.isPortClosed = isClosed
+	r.isUnhealthy = isUnhealthy
 }
 
-func (r *ReadinessReporter) reportStopping() {
+// ReportStopping records that a stop has begun.
+func (r *Reporter) ReportStopping() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.isStopping = true
 	r.setExtending(false)
 }
 
-// reportRunning undoes [ReadinessReporter.reportStopping].
-func (r *ReadinessReporter) reportRunning() {
+// ReportRunning undoes [Reporter.ReportStopping].
+func (r *Reporter) ReportRunning() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.isStopping = false
