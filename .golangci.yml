@@ -116,6 +116,9 @@ linters:
       - path: _test\.go|^examples/
         linters: [errcheck]
         source: ^\s*(for|case|defer)\b
+      - path: ^examples/storefront/main\.go # the README's program, which must be short
+        linters: [gocritic, noctx]
+        text: exitAfterDefer|net\.Listen
       - path: _test\.go
         linters: [bodyclose, durationcheck, errorlint, gocritic, noctx, unparam, usestdlibvars] # harmless in tests
 

@@ -1,8 +1,10 @@
 package client
 
 import (
+	"net"
 	"net/http"
 	"os"
+	"strconv"
 	"sync/atomic"
 
 	"github.com/musterhq/muster/internal/client/lifecycle"
@@ -39,7 +41,8 @@ func (s *service) newReporter() (_ *lifecycle.Reporter, forget func()) {
 	isLast := false
 	r.OnStarted = func() {
 		isLast = starting.Add(-1) == 0
-		s.logger.Info("instance is ready", "listener", s.listener.Addr())
+		i := s.life.Instance
+		s.logger.Info("instance is ready", "address", net.JoinHostPort(i.Address, strconv.Itoa(i.Port)))
 	}
 	if socket := os.Getenv(sdnotify.SocketVariable); socket != "" {
 		send := sdnotify.Sender(socket, func(err error) { s.logger.Warn("failed to notify systemd", "error", err) })

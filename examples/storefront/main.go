@@ -1,3 +1,5 @@
+// Command storefront registers itself with Muster, calls the orders service by name, and drains
+// before it shuts down.
 package main
 
 import (

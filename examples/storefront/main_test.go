@@ -9,6 +9,8 @@ import (
 	"net/http/httptest"
 	"os"
 	"strings"
+	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -30,29 +32,33 @@ func TestReadmeShowsThisProgram(t *testing.T) {
 	if !strings.Contains(string(readme), "```go\npackage main\n"+program+"```\n") {
 		t.Error("the Go program in README.md differs from main.go")
 	}
+	_, afterImports, _ := strings.Cut(program, "\n)\n\n")
+	if lines := strings.Count(afterImports, "\n") + 1; lines > 20 {
+		t.Errorf("the program has %d lines with its package clause and without its imports, want at most 20", lines)
+	}
 }
 
 func TestShutdownDeregistersAndFinishesOpenRequests(t *testing.T) {
 	muster := clienttest.NewServer()
 	defer muster.Close()
 	t.Setenv("MUSTER_ADDR", muster.URL)
-	ctx, shutDown := context.WithCancel(t.Context())
-	defer shutDown()
 
 	// The orders service shuts the storefront down in the middle of a request, and responds only
 	// after the storefront has closed its port.
 	storefront := make(chan string, 1)
 	orders := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		shutDown()
+		if err := syscall.Kill(os.Getpid(), syscall.SIGTERM); err != nil {
+			t.Error(err)
+		}
 		awaitClosed(r.Context(), <-storefront)
-		fmt.Fprintf(w, "%d instances are registered", len(muster.Instances("storefront")))
+		fmt.Fprintf(w, "%s: %d instances are registered", r.URL, len(muster.Instances("storefront")))
 	}))
 	defer orders.Close()
 	ordersPort := orders.Listener.Addr().(*net.TCPAddr).Port
 	muster.Register(registry.Instance{Service: "orders", Address: "127.0.0.1", Port: ordersPort})
 
-	exited := make(chan error, 1)
-	go func() { exited <- run(ctx) }()
+	var running sync.WaitGroup
+	running.Go(main)
 	var address string
 	testutil.Eventually(t, 30*time.Second, func() error {
 		instances := muster.Instances("storefront")
@@ -64,18 +70,16 @@ func TestShutdownDeregistersAndFinishesOpenRequests(t *testing.T) {
 	})
 	storefront <- address
 
-	response, err := http.Get("http://" + address)
+	response, err := http.Get("http://" + address + "/tea")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer response.Body.Close()
-	const want = "0 instances are registered"
+	const want = "/prices/tea: 0 instances are registered"
 	if body, err := io.ReadAll(response.Body); err != nil || string(body) != want {
 		t.Errorf("the response is %q, error %v; want %q", body, err, want)
 	}
-	if err := <-exited; err != nil {
-		t.Error(err)
-	}
+	running.Wait()
 }
 
 // awaitClosed returns when a TCP address refuses connections, or when ctx is done.

@@ -53,7 +53,7 @@ func TestReadme(t *testing.T) {
 	// path of the README's diagram, to the Python service that is still running.
 	sh.must("go build -o bin/ ./examples/storefront")
 	sh.must("storefront & storefront=$!")
-	sh.expect("muster run shop --proxy -- curl -s http://storefront/", `{"price": 3, "served_by": ["orders:8001"]}`)
+	sh.expect("muster run shop --proxy -- curl -s http://storefront/tea", `{"price": 3, "served_by": ["orders:8001"]}`)
 	sh.must("kill $storefront && wait $storefront")
 	sh.expect("muster discover storefront --status any || echo exit status $?", "exit status 3")
 }

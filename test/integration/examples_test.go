@@ -92,7 +92,7 @@ func TestShopExample(t *testing.T) {
 	for range 3 {
 		next := startExample(t, payments, collector.Env(), registryFlag)
 		waitFor(t, func(context.Context) error {
-			if log := next.readLog(); !strings.Contains(log, "payments is listening") {
+			if log := next.readLog(); !strings.Contains(log, "instance is ready") {
 				return fmt.Errorf("payments does not serve: %s", log)
 			}
 			return nil
