@@ -1,5 +1,6 @@
 // Package client is the Go SDK for Muster. It registers instances, discovers services, and watches
-// them for changes.
+// them for changes. [Client.Serve] runs an HTTP or gRPC server as an instance, from its registration
+// to its graceful shutdown.
 //
 // A [Client] can connect to any node in a cluster and fails over to another node when necessary. It
 // watches all the services that an application uses over a single stream and caches them in memory

@@ -2,12 +2,15 @@ package client_test
 
 import (
 	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"log"
 	"net"
 	"net/http"
-	"sync/atomic"
+	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
 	"github.com/musterhq/muster/client"
@@ -107,46 +110,30 @@ func ExampleClient_Register() {
 	}()
 }
 
-// This example ties a readiness probe to AwaitReady. The server must accept traffic while the
-// instance is held, because that traffic determines the rollout's verdict. Only the readiness probe
-// waits.
-func ExampleRegistration_AwaitReady() {
+// This example serves HTTP as an instance of the payments service. The instance is in discovery only
+// while its database responds.
+func ExampleClient_Serve() {
+	var db *sql.DB // opened by the application
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
 	c, err := client.New(client.Config{})
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer func() { _ = c.Close() }()
-
-	var isReady atomic.Bool
-	http.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
-		if !isReady.Load() {
-			w.WriteHeader(http.StatusServiceUnavailable)
-		}
-	})
-	listener, err := net.Listen("tcp", "127.0.0.1:8080")
+	listener, err := net.Listen("tcp", ":8080")
 	if err != nil {
 		log.Fatal(err)
 	}
 
-	ctx := context.Background()
-	instance := registry.Instance{
-		Service: "payments", Address: "127.0.0.1", Port: 8080, Metadata: map[string]string{"version": "2.4"},
-	}
-	r, err := c.Register(ctx, instance, client.InBackground())
-	if err != nil {
+	routes := http.NewServeMux()
+	routes.Handle("GET /ready", c.ReadyHandler())
+	server := &http.Server{Handler: routes, ReadHeaderTimeout: 5 * time.Second}
+	instance := registry.Instance{Service: "payments", Metadata: map[string]string{"version": "2.4"}}
+	if err := c.Serve(ctx, instance, listener, server, client.WithHealth(db.PingContext)); err != nil {
 		log.Fatal(err)
 	}
-	go func() {
-		var logged string
-		err := r.AwaitReady(ctx, func(reason error) {
-			if reason.Error() != logged {
-				logged = reason.Error()
-				log.Print("not ready: ", reason)
-			}
-		})
-		isReady.Store(err == nil)
-	}()
-	log.Print(http.Serve(listener, nil))
 }
 
 func ExampleRegistration_Drain() {

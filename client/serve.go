@@ -135,12 +135,11 @@ func (s *service) run(ctx context.Context) error {
 	s.life.Readiness = readiness
 	s.ownHealth = s.newOwnHealth()
 
-	l := s.listener
-	if _, hasMutualTLS := l.(*mtls.Listener); !hasMutualTLS {
-		l = c.Listener(l)
+	if _, hasMutualTLS := s.listener.(*mtls.Listener); !hasMutualTLS {
+		s.listener = c.Listener(s.listener)
 	}
-	defer func() { _ = l.Close() }()
-	go func() { s.abort(stoppedByItself(s.server.Serve(l))) }()
+	defer func() { _ = s.listener.Close() }()
+	go func() { s.abort(stoppedByItself(s.server.Serve(s.listener))) }()
 
 	var failure error
 	if ctx.Err() == nil {
@@ -190,10 +189,27 @@ func closeRegistration(ctx context.Context, r *Registration, failure error) erro
 }
 
 // CanServe implements [lifecycle.Application].
-func (s *service) CanServe(context.Context) bool { return s.ownHealth.hasPassed() }
+func (s *service) CanServe(ctx context.Context) bool {
+	return s.ownHealth.hasPassed() && s.checkListener(ctx) == nil
+}
+
+// checkListener returns an error if a listener with mTLS still lacks its certificate or its access
+// rules after a short wait. It then accepts nothing, so not even an outage may complete the start.
+func (s *service) checkListener(ctx context.Context) error {
+	l, hasMutualTLS := s.listener.(*mtls.Listener)
+	if !hasMutualTLS {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, readyReadTimeout)
+	defer cancel()
+	return l.Await(ctx)
+}
 
 // Register implements [lifecycle.Application].
 func (s *service) Register(ctx context.Context) *Registration {
+	if !s.life.Retry(ctx, lifecycle.RetryTimes{Interval: time.Second}, func() error { return s.checkListener(ctx) }) {
+		return nil
+	}
 	options, ok := s.ownHealth.registerOptions(ctx)
 	if !ok {
 		return nil

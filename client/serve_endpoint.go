@@ -20,11 +20,12 @@ func (s *service) planEndpoint() error {
 	instance.Port = cmp.Or(instance.Port, int(listening.Port()))
 
 	ip := listening.Addr().Unmap()
-	if instance.Address == "" && !ip.IsUnspecified() && !ip.IsLoopback() {
-		instance.Address = ip.String()
-	}
-	if instance.Address == "" && ip.IsUnspecified() {
+	switch {
+	case instance.Address != "", ip.IsLoopback():
+	case ip.IsUnspecified():
 		s.life.WatchAddress = s.client.AwaitAddressChange
+	default:
+		instance.Address = ip.String()
 	}
 	s.life.SetAddress = func(ctx context.Context, i *registry.Instance) (err error) {
 		if i.Address == "" {
@@ -46,17 +47,24 @@ func (s *service) findAddress(ctx context.Context, listening netip.Addr) (string
 	if err != nil {
 		return "", fmt.Errorf("detect local address: %w", err)
 	}
-	local, _ := netip.ParseAddr(address)           // It is an IP address.
+	local, _ := netip.ParseAddr(address) // It is an IP address.
+	reachable, err := reachableAddress(listening, local)
+	if err != nil {
+		s.abort(err)
+		return "", err
+	}
+	return reachable.String(), nil
+}
+
+// reachableAddress is the decision of [service.findAddress]. local is [Client.LocalAddress].
+func reachableAddress(listening, local netip.Addr) (netip.Addr, error) {
 	acceptsLocal := listening.Is6() || local.Is4() // A listener at :: accepts both versions.
 	switch {
 	case listening.IsLoopback() && local.IsLoopback():
-		return listening.String(), nil
+		return listening, nil
 	case listening.IsUnspecified() && acceptsLocal:
-		return address, nil
+		return local, nil
 	}
-	err = fmt.Errorf("the server listens only at %s, but the cluster reaches this machine at %s; "+
+	return netip.Addr{}, fmt.Errorf("the server listens only at %s, but the cluster knows this machine as %s; "+
 		`listen at all addresses, as with ":8080", or set the instance's Address`, listening, local)
-	s.abort(err)
-	<-ctx.Done()
-	return "", err
 }

@@ -43,8 +43,8 @@ func stoppable(server Server) (stoppableServer, error) {
 		"a server of type %T cannot be stopped; it needs Shutdown and Close, or GracefulStop and Stop", server)
 }
 
-// cutOffTimeout limits the wait for a server that has cut its requests off. After GracefulStop, gRPC's
-// Stop blocks for as long as a handler ignores its context.
+// cutOffTimeout limits the wait for a server that has cut its requests off. gRPC's Stop waits for
+// each connection that is still in its handshake, and with an option also for the handlers.
 const cutOffTimeout = time.Second
 
 // shutDown stops the server, and reports whether all requests have ended within the timeout.

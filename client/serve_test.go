@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -21,6 +22,8 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/internal/sdnotify"
+	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -377,6 +380,55 @@ func TestServeRegistersAnAddressThatReachesTheListener(t *testing.T) {
 			s.wantReadyAfter(time.Second, true)
 			if got := f.stored(); got.Address != c.want || got.Port != 8080 {
 				t.Errorf("%+v: got %s and port %d", c, got.Address, got.Port)
+			}
+			s.stop()
+		})
+	}
+}
+
+func TestListenerThatCallersCannotReachIsAnError(t *testing.T) {
+	for _, c := range [][2]string{{"127.0.0.1", "10.0.0.7"}, {"::1", "2001:db8::7"}, {"0.0.0.0", "2001:db8::7"}} {
+		if got, err := reachableAddress(netip.MustParseAddr(c[0]), netip.MustParseAddr(c[1])); err == nil {
+			t.Errorf("a listener at %s on the machine %s is registered as %s", c[0], c[1], got)
+		}
+	}
+}
+
+func TestServeWithAnIdentityIsReadyOnlyWithItsCertificate(t *testing.T) {
+	for _, isWrapped := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startNode(t, newCluster(t, "c"))
+			n.intercept(refuse)
+			c := newClient(t, func(c *Config) { c.Identity, c.RejectPlaintext = "payments", true }, n)
+			l := network.Listen()
+			if isWrapped {
+				l = c.Listener(l)
+			}
+			i := p1
+			i.Address = "127.0.0.1"
+			s := startServe(t, c, i, l, &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				io.WriteString(w, CallerOf(r))
+			})})
+			s.wantReadyAfter(time.Minute, false)
+
+			pki := testutil.NewPKI(t)
+			c.identity.Update(testutil.ServiceCertificate(t, pki, "payments"), nil)
+			n.intercept(func(w http.ResponseWriter, r *http.Request) bool {
+				return r.URL.Path == api.PathCertificates && unresponsive(w, r)
+			})
+			s.wantReadyAfter(time.Minute, true)
+
+			shop := mtls.NewIdentity("shop", testutil.ServiceCertificate(t, pki, "shop"))
+			dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+				connect := func() (net.Conn, error) { return network.DialContext(ctx, "tcp", l.Addr().String()) }
+				return shop.Dial(ctx, connect, "payments", mtls.HTTP1)
+			}
+			response, err := (&http.Client{Transport: &http.Transport{DialContext: dial}}).Get("http://payments")
+			if err != nil {
+				t.Fatal(err)
+			}
+			if caller, err := io.ReadAll(response.Body); string(caller) != "shop" {
+				t.Errorf("the caller is %q, %v, want shop", caller, err)
 			}
 			s.stop()
 		})
