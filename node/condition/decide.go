@@ -6,6 +6,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
+	"github.com/musterhq/muster/internal/prose"
 	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/store/catalog"
 	"github.com/musterhq/muster/store/history"
@@ -52,7 +53,8 @@ type Evidence struct {
 
 // Matters reports whether a loss can affect the condition of its service.
 func Matters(l history.Loss) bool {
-	return isOpen(l) || isCrashLoop(l) || (l.IsRestore() && isWithin(l, lossPeriod))
+	isRecentRestore := l.IsRestore() && isWithin(l, lossPeriod)
+	return isOpen(l) || isCrashLoop(l) || isRecentRestore
 }
 
 func isOpen(l history.Loss) bool { return !l.IsSettled && !l.IsRestore() && isWithin(l, lossPeriod) }
@@ -195,7 +197,7 @@ func (e *Evidence) doubt(s *service, seesActivity bool) {
 	switch why := e.whyReportsAreMissing(seesActivity); {
 	case e.Age > MaxStateAge:
 		s.Message = "this node has lost contact with the leader; last known condition: " +
-			string(s.Condition) + inParentheses(s.Message)
+			string(s.Condition) + prose.InParentheses(s.Message)
 		s.set(api.ConditionUnknown, api.CauseStaleState, time.Time{})
 	case s.Condition == api.ConditionWorking && why != "":
 		s.Message = joinProblems("call reports are missing, because "+why, s.Message)
@@ -209,7 +211,7 @@ func (e *Evidence) whyReportsAreMissing(seesActivity bool) string {
 	case !seesActivity:
 		return "the token has no read permission for this service"
 	case len(e.Reports.SilentNodes) > 0:
-		return wordList(e.Reports.SilentNodes) + " did not respond"
+		return prose.List(e.Reports.SilentNodes) + " did not respond"
 	case e.Reports.HasDropped && !e.IsCountedComplete:
 		return "a node had no room for them"
 	case !e.IsNewCluster && e.Reports.Uptime < e.ReportInterval+reportDelay:
@@ -227,7 +229,8 @@ func (e *Evidence) isPlain(s *catalog.Service, seesActivity bool) bool {
 	hasFailures := e.Reports.Services[s.Name()] != nil || e.Counted[s.Name()].Failed > 0
 	isCertain := e.Age <= MaxStateAge && e.whyReportsAreMissing(seesActivity) == ""
 	_, hasLoss := e.Losses[s.Name()]
-	return isSound && isCertain && !hasFailures && !hasLoss
+	hasTrouble := hasFailures || hasLoss
+	return isSound && isCertain && !hasTrouble
 }
 
 func (s *service) receivers() (ids []string) {

@@ -10,24 +10,14 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/prose"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/history"
 )
 
-// maxNames limits the names in one list.
-const maxNames = 5
-
 func joinProblems(problems ...string) string {
 	return strings.Join(slices.DeleteFunc(problems, func(p string) bool { return p == "" }), "; ")
-}
-
-// wordList returns "a, b and c".
-func wordList(words []string) string {
-	if more := len(words) - maxNames; more > 0 {
-		words = append(slices.Clone(words[:maxNames]), fmt.Sprintf("%d more", more))
-	}
-	return english.WordSeries(words, "and")
 }
 
 // verb is a predicate for one instance and for several.
@@ -52,10 +42,10 @@ func (r *roster) describe(all sorted) []string {
 	var problems []string
 	if len(all.copies) > 0 {
 		site := func(i *registry.Instance) string { return sitecopy.Site(i.ID) }
-		problems = append(problems, "served from "+wordList(distinct(all.copies, site)))
+		problems = append(problems, "served from "+prose.List(distinct(all.copies, site)))
 	}
 	if r.onlyRejected {
-		versions := wordList(distinct(all.receiving, (*registry.Instance).Version))
+		versions := prose.List(distinct(all.receiving, (*registry.Instance).Version))
 		problems = append(problems, "all traffic is going to a rejected version: "+versions)
 	}
 	if r.lacksMTLS {
@@ -158,7 +148,7 @@ func (s *service) describe() string {
 	if s.callsFail() {
 		text := api.Percent(s.FailedRatio) + " of calls failing"
 		if s.reported != nil && s.Instances > 0 && len(tries) == 0 {
-			text += inParentheses(mainFailure(s.reported.Tries.Results))
+			text += prose.InParentheses(mainFailure(s.reported.Tries.Results))
 		}
 		problems = append(problems, text)
 	}
@@ -183,7 +173,7 @@ func (s *service) describeFailedTries() (problems []string) {
 		fails := func(v api.VersionTries) bool { return v.Version == s.FailingVersion }
 		v := versions[slices.IndexFunc(versions, fails)]
 		problems = append(problems, fmt.Sprintf("version %s has a failure rate of %s per try%s",
-			v.Version, api.Percent(v.FailedRatio), inParentheses(mainFailure(v.Results))))
+			v.Version, api.Percent(v.FailedRatio), prose.InParentheses(mainFailure(v.Results))))
 	}
 	byCause := map[string][]string{}
 	for _, i := range s.FailedTries {
@@ -195,7 +185,7 @@ func (s *service) describeFailedTries() (problems []string) {
 	for _, cause := range slices.Sorted(maps.Keys(byCause)) {
 		ids := slices.Sorted(slices.Values(byCause[cause]))
 		problems = append(problems,
-			fmt.Sprintf("%s %s failing with %s", wordList(ids), english.PluralWord(len(ids), "is", "are"), cause))
+			fmt.Sprintf("%s %s failing with %s", prose.List(ids), english.PluralWord(len(ids), "is", "are"), cause))
 	}
 	return problems
 }
@@ -218,13 +208,6 @@ func mainFailure(results map[api.Result]uint64) string {
 		}
 	}
 	return failureWords[main]
-}
-
-func inParentheses(text string) string {
-	if text == "" {
-		return ""
-	}
-	return " (" + text + ")"
 }
 
 func describeLoss(t *history.Transition, wasLast bool) string {
@@ -255,9 +238,9 @@ func describeLoss(t *history.Transition, wasLast bool) string {
 }
 
 func describeCauses(services []string) string {
-	return "its own calls to " + wordList(services) + " are failing"
+	return "its own calls to " + prose.List(services) + " are failing"
 }
 
 func describeVictims(services []string) string {
-	return "calls from " + wordList(services) + " are failing"
+	return "calls from " + prose.List(services) + " are failing"
 }

@@ -1,7 +1,6 @@
 package timeline
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -13,15 +12,6 @@ import (
 
 // countOf returns "1 crash" or "1,200 crashes".
 func countOf(n int, noun string) string { return english.Plural(n, noun, "") }
-
-// wordList returns "a, b and c". It counts the words beyond the fifth.
-func wordList(words []string) string {
-	const maxWords = 5
-	if more := len(words) - maxWords; more > 0 {
-		words = append(slices.Clone(words[:maxWords]), fmt.Sprintf("%d more", more))
-	}
-	return english.WordSeries(words, "and")
-}
 
 // formatDuration rounds a duration to one unit. It says at least "1 second".
 func formatDuration(d time.Duration) string {

@@ -8,6 +8,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/prose"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -130,7 +131,7 @@ func describeIncidents(incidents ...*history.Incident) string {
 // failureLocation names the version and the instances that have failed in all incidents, or is "".
 func failureLocation(incidents []*history.Incident) string {
 	first := incidents[0]
-	instances := wordList(first.Instances)
+	instances := prose.List(first.Instances)
 	for _, later := range incidents[1:] {
 		if !slices.Equal(later.Instances, first.Instances) {
 			instances = ""

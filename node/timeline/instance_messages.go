@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/prose"
 	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/store/history"
 )
@@ -29,7 +30,7 @@ var verbs = map[action]string{
 // 503)".
 func transitionMessage(t *history.Transition) string {
 	text := subjectOf(t.Service, t.Version) + ": " + t.ID + " " + verbOf(t)
-	return text + repetitions(occurrences(t), timeOf(t).Sub(beginOf(t))) + inParentheses(details(t))
+	return text + repetitions(occurrences(t), timeOf(t).Sub(beginOf(t))) + prose.InParentheses(details(t))
 }
 
 // message returns, for example, "payments 2.4 started on 3 machines", or "payments 2.3: p2 crashed
@@ -53,7 +54,7 @@ func (g *group) message() string {
 		text += repetitions(count, timeOf(g.main[len(g.main)-1]).Sub(g.begin()))
 	}
 	if slices.Contains([]action{turnedUnhealthy, turnedUnknown, removed, enteredMaintenance}, g.action) {
-		text += inParentheses(details(g.first())) // For the other actions, the verb says enough.
+		text += prose.InParentheses(details(g.first())) // For the other actions, the verb says enough.
 	}
 	return joined(text, ", and ", g.outcome(len(ids)))
 }
@@ -78,13 +79,6 @@ func repetitions(count int, period time.Duration) string {
 		return ""
 	}
 	return fmt.Sprintf(", %d times in %s", count, formatDuration(period))
-}
-
-func inParentheses(text string) string {
-	if text == "" {
-		return ""
-	}
-	return " (" + text + ")"
 }
 
 func verbOf(t *history.Transition) string {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/prose"
 	"github.com/musterhq/muster/store/history"
 )
 
@@ -83,11 +84,11 @@ func (f *machineFailure) event() event {
 }
 
 func (f *machineFailure) message() string {
-	services := wordList(distinct(f.losses, serviceOf))
+	services := prose.List(distinct(f.losses, serviceOf))
 	instances := distinct(f.losses, func(t *history.Transition) string { return t.Service + "/" + t.ID })
 	text := fmt.Sprintf("%d instances at %s became unhealthy: %s", len(instances), f.losses[0].Address, services)
 	if reasons := distinct(f.losses, details); len(reasons) == 1 {
-		text += inParentheses(reasons[0])
+		text += prose.InParentheses(reasons[0])
 	}
 	back := 0
 	for _, g := range f.groups {

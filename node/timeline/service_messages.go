@@ -8,6 +8,7 @@ import (
 
 	"github.com/dustin/go-humanize/english"
 
+	"github.com/musterhq/muster/internal/prose"
 	"github.com/musterhq/muster/store/codec"
 	"github.com/musterhq/muster/store/history"
 )
@@ -42,7 +43,7 @@ func failoverMessage(f *history.Failover) string {
 	if !f.RemoteOnly {
 		text += " failed over and"
 	}
-	switch sites := wordList(f.Sites); {
+	switch sites := prose.List(f.Sites); {
 	case !f.Ended:
 		return text + " is served from " + sites
 	case f.Begin == 0 && !f.RemoteOnly:
