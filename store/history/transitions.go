@@ -169,7 +169,7 @@ func Explain(change operation.Change) (cause Cause) {
 	case nil: // The changes of a restore have no operation.
 		cause = Cause{Code: CauseRestored, Changes: changedFields(change.Old, change.New)}
 	case operation.Register:
-		cause = Cause{Code: CauseRegistered, Changes: changedFields(change.Old, change.New)}
+		cause = Cause{Code: CauseRegistered, Changes: changedFields(change.Old, change.New), Text: op.Report.Output}
 		cause.NewProcess = change.Old != nil && change.New.Supersedes(change.Old.RegistrationID)
 	case operation.Deregister:
 		cause = Cause{Code: CauseDeregistered}

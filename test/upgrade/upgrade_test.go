@@ -19,7 +19,12 @@ import (
 type request struct{ method, path, body string }
 
 // newFeatures has the writes that need a command version after the first.
-var newFeatures = map[int]request{}
+var newFeatures = map[int]request{
+	2: {
+		http.MethodPut, api.PathInstance("reported", "r1") + "?with_report=true",
+		`{"address": "127.0.0.1", "port": 4, "reported": {"status": "healthy"}}`,
+	},
+}
 
 // newRules has a check for each command version that has changed the result of an existing write. It reports whether
 // a node follows the new rules, and fails the test if a write that has to work does not.
@@ -80,6 +85,8 @@ func TestUpgradeAndRollbackUnderLoad(t *testing.T) {
 	defer stopLoad()
 	u.older.startLoad(ctx, &load)
 	u.newer.startLoad(ctx, &load)
+
+	u.startUnhealthy(n1)
 
 	t.Log("upgrading, with a rollback while one node is old")
 	u.replace(n1, u.newer.version, n3) // A new node reads an old leader's snapshot.
@@ -250,6 +257,9 @@ func (u *upgrade) wantIntruderRefused() {
 // only some seconds after the last node was upgraded.
 func (u *upgrade) tryFeatures(allowed bool, nodes ...*testcluster.Process) {
 	u.Helper()
+	for _, p := range u.Nodes {
+		u.startUnhealthy(p)
+	}
 	for commandVersion, follows := range newRules {
 		if commandVersion <= u.older.commandVersion {
 			continue
