@@ -36,8 +36,8 @@ func WithHealth(check func(context.Context) error) ServeOption {
 	return func(o *serveOptions) { o.health = check }
 }
 
-// WithShutdownTimeout sets how long [Client.Serve] waits for open requests and streams after the
-// drain. The default is 20 seconds.
+// WithShutdownTimeout sets how long [Client.Serve] waits for open requests, streams and hijacked
+// connections after the drain. The default is 20 seconds.
 func WithShutdownTimeout(d time.Duration) ServeOption {
 	return func(o *serveOptions) { o.shutdownTimeout = d }
 }
@@ -52,7 +52,7 @@ func WithShutdownTimeout(d time.Duration) ServeOption {
 //  3. It waits until the instance is ready, as [Registration.AwaitReady] does. Then it notifies
 //     systemd, and [Client.ReadyHandler] begins to respond with 200.
 //  4. When ctx is done, it drains the instance for up to 3 seconds, and shuts the server down
-//     gracefully. Requests that are still open after [WithShutdownTimeout] are cut off.
+//     gracefully. Connections that are still open after [WithShutdownTimeout] are cut off.
 //
 // Serve returns nil after such a stop. It logs the problems that do not end it, such as an outage of
 // the registry or a drain that some caller has not acknowledged. It returns an error if an argument
@@ -82,13 +82,14 @@ func (c *Client) Serve(
 // service is the state of one call of [Client.Serve].
 type service struct {
 	serveOptions
-	client    *Client
-	logger    *slog.Logger
-	listener  net.Listener
-	server    stoppableServer
-	life      lifecycle.Keeper[*Registration]
-	ownHealth *ownHealth
-	abort     context.CancelCauseFunc // makes Serve stop and return the error
+	client      *Client
+	logger      *slog.Logger
+	listener    net.Listener
+	connections trackingListener // below mTLS, so that it sees the sockets
+	server      stoppableServer
+	life        lifecycle.Keeper[*Registration]
+	ownHealth   *ownHealth
+	abort       context.CancelCauseFunc // makes Serve stop and return the error
 }
 
 // newService checks the arguments of [Client.Serve], so that an outage can't hide a mistake.
@@ -136,7 +137,8 @@ func (s *service) run(ctx context.Context) error {
 	s.ownHealth = s.newOwnHealth()
 
 	if _, hasMutualTLS := s.listener.(*mtls.Listener); !hasMutualTLS {
-		s.listener = c.Listener(s.listener)
+		s.connections.Listener = s.listener
+		s.listener = c.Listener(&s.connections)
 	}
 	defer func() { _ = s.listener.Close() }()
 	go func() { s.abort(stoppedByItself(s.server.Serve(s.listener))) }()
@@ -166,8 +168,8 @@ func (s *service) stop(ctx context.Context, failure error) {
 	// A drain that has failed may not have deregistered the instance.
 	closed := make(chan error, 1)
 	go func() { closed <- closeRegistration(ctx, r, failure) }()
-	if !s.server.shutDown(ctx, s.shutdownTimeout) {
-		s.logger.WarnContext(ctx, "cut off the requests that were still open", "after", s.shutdownTimeout)
+	if !s.shutDown(ctx) {
+		s.logger.WarnContext(ctx, "cut off the connections that were still open", "after", s.shutdownTimeout)
 	}
 	if err := <-closed; err != nil {
 		s.logger.WarnContext(ctx, "instance stays registered until its lease expires", "error", err)

@@ -43,17 +43,21 @@ func stoppable(server Server) (stoppableServer, error) {
 		"a server of type %T cannot be stopped; it needs Shutdown and Close, or GracefulStop and Stop", server)
 }
 
-// cutOffTimeout limits the wait for a server that has cut its requests off. gRPC's Stop waits for
-// each connection that is still in its handshake, and with an option also for the handlers.
+// cutOffTimeout limits the wait for a server that has cut its requests off. With an option, gRPC's
+// Stop waits for handlers that ignore their context.
 const cutOffTimeout = time.Second
 
-// shutDown stops the server, and reports whether all requests have ended within the timeout.
-func (s stoppableServer) shutDown(ctx context.Context, timeout time.Duration) bool {
-	if returnsWithin(ctx, timeout, s.finish) {
-		return true
+// shutDown stops the server, and reports whether all requests and connections have ended in time.
+func (s *service) shutDown(ctx context.Context) bool {
+	isFinished := returnsWithin(ctx, s.shutdownTimeout, func(ctx context.Context) {
+		s.server.finish(ctx)
+		s.connections.awaitConnections(ctx)
+	})
+	if !isFinished {
+		s.connections.closeConnections()
+		returnsWithin(ctx, cutOffTimeout, func(context.Context) { s.server.cutOff() })
 	}
-	returnsWithin(ctx, cutOffTimeout, func(context.Context) { s.cutOff() })
-	return false
+	return isFinished
 }
 
 // returnsWithin calls f in a goroutine. The context of f ends when the wait for it is over.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -295,6 +296,60 @@ func TestServeFinishesOpenRequestsUntilItsLimit(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// Neither server ends these connections by itself. They need real sockets, and so real time.
+func TestServeCutsOffConnectionsThatItsServerLeavesOpen(t *testing.T) {
+	hijack := func(w http.ResponseWriter, _ *http.Request) {
+		conn, _, _ := http.NewResponseController(w).Hijack()
+		defer conn.(*net.TCPConn).Close()
+		io.WriteString(conn, "hijacked")
+		io.Copy(io.Discard, conn)
+	}
+	for sent, server := range map[string]Server{
+		"GET / HTTP/1.1\r\nHost: a\r\n\r\n": &http.Server{Handler: http.HandlerFunc(hijack)},
+		"PRI":                               grpc.NewServer(),
+	} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := newClient(t, nil, startNode(t, newCluster(t, "c")))
+		s := startServe(t, c, p1, l, server, WithShutdownTimeout(50*time.Millisecond))
+		conn, err := net.Dial("tcp", l.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		conn.SetDeadline(time.Now().Add(time.Minute))
+		io.WriteString(conn, sent)
+		if _, err := conn.Read(make([]byte, 1)); err != nil {
+			t.Fatal(err)
+		}
+		s.stop()
+		if _, err := io.Copy(io.Discard, conn); errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("the connection to the %T is still open", server)
+		}
+	}
+}
+
+func TestClosedConnectionsAreForgotten(t *testing.T) {
+	inner, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	l := &trackingListener{Listener: inner}
+	defer l.Close()
+	for range 50 {
+		caller, dialErr := net.Dial("tcp", l.Addr().String())
+		conn, err := l.Accept()
+		if err := errors.Join(dialErr, err, caller.Close(), conn.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if len(l.sockets) > 2 {
+		t.Errorf("the listener remembers %d closed connections", len(l.sockets))
 	}
 }
 
