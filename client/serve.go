@@ -117,7 +117,7 @@ func (c *Client) newService(
 		Instance:  instance,
 		Drain:     lifecycle.DefaultDrain,
 		OnRetry:   func(err error) { s.logger.Warn("instance is not registered yet, retrying", "error", err) },
-		OnError:   func(err error) { s.logger.Warn(err.Error()) },
+		OnError:   func(err error) { s.logger.Warn("instance has a problem", "error", err) },
 	}
 	return s, s.planEndpoint()
 }

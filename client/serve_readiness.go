@@ -36,7 +36,7 @@ var starting atomic.Int32
 // newReporter returns the reporter for the log, the probe and systemd. Call forget when the service
 // has stopped.
 func (s *service) newReporter() (_ *lifecycle.Reporter, forget func()) {
-	r := &lifecycle.Reporter{Log: func(line string) { s.logger.Info(line) }}
+	r := &lifecycle.Reporter{Log: func(line string) { s.logger.Info("hold of the instance changed", "status", line) }}
 	starting.Add(1)
 	isLast := false
 	r.OnStarted = func() {

@@ -84,7 +84,7 @@ func (s *served) wantReadyAfter(d time.Duration, want bool) {
 func (s *served) wantClosed() {
 	s.t.Helper()
 	if conn, err := network.DialContext(s.t.Context(), "tcp", s.listener.Addr().String()); err == nil {
-		conn.Close()
+		_ = conn.Close()
 		s.t.Error("the listener is still open")
 	}
 }
@@ -140,7 +140,10 @@ func TestServeFollowsTheHealthFunction(t *testing.T) {
 				isUp    bool
 				runs    time.Duration
 				isReady bool
-			}{{true, 3, true}, {false, 2, true}, {true, 1, true}, {false, 2, true}, {false, 1, false}, {true, 1, true}} {
+			}{
+				{true, 3, true}, {false, 2, true}, {true, 1, true}, // Two failures are not enough.
+				{false, 2, true}, {false, 1, false}, {true, 1, true},
+			} {
 				db.isUp.Store(step.isUp)
 				s.wantReadyAfter(step.runs*healthInterval, step.isReady)
 				if i := f.stored(); i.Discoverable() != step.isReady {
@@ -234,7 +237,7 @@ func TestServeIgnoresACallerThatDoesNotAcknowledge(t *testing.T) {
 			if err != nil {
 				t.Fatalf("the server has stopped during the drain: %v", err)
 			}
-			conn.Close()
+			_ = conn.Close()
 			if took := s.stop(); took > 3*time.Second {
 				t.Errorf("the stop took another %s", took)
 			}
@@ -304,8 +307,8 @@ func TestServeCutsOffConnectionsThatItsServerLeavesOpen(t *testing.T) {
 	hijack := func(w http.ResponseWriter, _ *http.Request) {
 		conn, _, _ := http.NewResponseController(w).Hijack()
 		defer conn.(*net.TCPConn).Close()
-		io.WriteString(conn, "hijacked")
-		io.Copy(io.Discard, conn)
+		_, _ = io.WriteString(conn, "hijacked")
+		_, _ = io.Copy(io.Discard, conn)
 	}
 	for sent, server := range map[string]Server{
 		"GET / HTTP/1.1\r\nHost: a\r\n\r\n": &http.Server{Handler: http.HandlerFunc(hijack)},
@@ -322,8 +325,8 @@ func TestServeCutsOffConnectionsThatItsServerLeavesOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
-		conn.SetDeadline(time.Now().Add(time.Minute))
-		io.WriteString(conn, sent)
+		_ = conn.SetDeadline(time.Now().Add(time.Minute))
+		_, _ = io.WriteString(conn, sent)
 		if _, err := conn.Read(make([]byte, 1)); err != nil {
 			t.Fatal(err)
 		}
@@ -357,7 +360,7 @@ func TestServeReportsAServerThatStopsAsACrash(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
 		s := serveHTTP(t, c, p1)
 		s.wantReadyAfter(time.Second, true)
-		s.listener.Close()
+		_ = s.listener.Close()
 		if err := <-s.result; !errors.Is(err, net.ErrClosed) || f.has("p1") {
 			t.Errorf("got %v, and registered is %t; want net.ErrClosed and false", err, f.has("p1"))
 		}
@@ -373,7 +376,7 @@ func TestServeEndsWithItsClient(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, _ *faultyNetwork, c *Client) {
 		s := serveHTTP(t, c, p1)
 		s.wantReadyAfter(time.Second, true)
-		c.Close()
+		_ = c.Close()
 		for _, s := range []*served{s, serveHTTP(t, c, p1)} {
 			if err := <-s.result; !errors.Is(err, ErrClosed) {
 				t.Errorf("got %v, want ErrClosed", err)
@@ -461,9 +464,8 @@ func TestServeWithAnIdentityIsReadyOnlyWithItsCertificate(t *testing.T) {
 			}
 			i := p1
 			i.Address = "127.0.0.1"
-			s := startServe(t, c, i, l, &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				io.WriteString(w, CallerOf(r))
-			})})
+			showCaller := func(w http.ResponseWriter, r *http.Request) { _, _ = io.WriteString(w, CallerOf(r)) }
+			s := startServe(t, c, i, l, &http.Server{Handler: http.HandlerFunc(showCaller)})
 			s.wantReadyAfter(time.Minute, false)
 
 			pki := testutil.NewPKI(t)
