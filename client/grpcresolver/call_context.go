@@ -20,6 +20,7 @@ type callOptions struct {
 	tried    *lb.Tried          // can be nil
 	instance *registry.Instance // receives the chosen instance; can be nil
 	report   *callReport        // nil except in a unary call with the interceptor
+	trace    *callTrace         // nil without the interceptors
 	stream   bool
 
 	// finalError receives the error of a try that must not be repeated. It is nil without the
@@ -95,12 +96,13 @@ func forCall(ctx context.Context, stream bool, report *callReport, opts []grpc.C
 	o.stream = o.stream || stream
 	o.instance = nil
 	o.report = report
+	o.trace = &callTrace{inheritedTag: otelgrpcTag(ctx)}
 	for _, opt := range opts {
 		if opt, ok := opt.(instanceOption); ok {
 			o.instance = opt.instance
 		}
 	}
-	return context.WithValue(ctx, callOptionsKey{}, o)
+	return context.WithValue(withoutStaleTraceHeaders(ctx), callOptionsKey{}, o)
 }
 
 // UnaryInterceptor sends each retry of a unary call to a different instance when possible. The
@@ -114,7 +116,9 @@ func UnaryInterceptor(
 		return invoker(ctx, method, req, reply, cc, opts...)
 	}
 	start, report := time.Now(), &callReport{}
-	err := invoker(forCall(ctx, false, report, opts), method, req, reply, cc, opts...)
+	ctx = forCall(ctx, false, report, opts)
+	err := invoker(ctx, method, req, reply, cc, opts...)
+	callOptionsOf(ctx).trace.end(ctx, method, start, err)
 	report.end(time.Since(start), err)
 	return err
 }
@@ -127,5 +131,9 @@ func StreamInterceptor(
 	if !isService(cc) {
 		return streamer(ctx, desc, cc, method, opts...)
 	}
-	return streamer(forCall(ctx, desc.ClientStreams || desc.ServerStreams, nil, opts), desc, cc, method, opts...)
+	start := time.Now()
+	ctx = forCall(ctx, desc.ClientStreams || desc.ServerStreams, nil, opts)
+	stream, err := streamer(ctx, desc, cc, method, opts...)
+	callOptionsOf(ctx).trace.end(ctx, method, start, err)
+	return stream, err
 }

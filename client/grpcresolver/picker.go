@@ -80,7 +80,9 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if o.instance != nil {
 		*o.instance = *call.Instance()
 	}
-	result.Done = p.doneFunc(info.Ctx, call, query.Stream, result.Done)
+	headers, endSpan := o.trace.startTry(info, call.Instance())
+	result.Metadata = headers
+	result.Done = p.doneFunc(info.Ctx, call, query.Stream, endSpan, result.Done)
 	return result, nil
 }
 
@@ -95,10 +97,13 @@ func (p *picker) reject(err error) error {
 	return err
 }
 
+// errNotSent ends a try for which gRPC has no error, because it picks again.
+var errNotSent = status.Error(codes.Unavailable, "the connection closed before the call was sent")
+
 // doneFunc returns the function with which gRPC ends a call.
 // connDone is that of the connection's picker, and can be nil.
 func (p *picker) doneFunc(
-	ctx context.Context, call lb.Call, stream bool, connDone func(balancer.DoneInfo),
+	ctx context.Context, call lb.Call, stream bool, endSpan func(error), connDone func(balancer.DoneInfo),
 ) func(balancer.DoneInfo) {
 	start := time.Now()
 	report := callOptionsOf(ctx).report
@@ -115,6 +120,10 @@ func (p *picker) doneFunc(
 	}
 	return func(info balancer.DoneInfo) {
 		stall.Stop()
+		if info.Err == nil && !info.BytesSent {
+			info.Err = errNotSent
+		}
+		endSpan(info.Err)
 		deadline, _ := ctx.Deadline()
 		o := judge(&info, start, deadline, stream)
 		if o.Cause == outcome.Unavailable && info.BytesReceived { // The server itself says so.
@@ -182,6 +191,7 @@ func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, err
 	if err := finalErrorOf(info.Ctx); err != nil {
 		return balancer.PickResult{}, err
 	}
+	callOptionsOf(info.Ctx).trace.useTracer(info.Ctx, p.tracer)
 	picked, err := p.Picker.Pick(info)
 	if err == nil {
 		return picked, nil

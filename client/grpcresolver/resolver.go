@@ -183,7 +183,7 @@ func (b *builder) Build(
 	if config.Err != nil {
 		return nil, config.Err
 	}
-	r := &serviceResolver{builder: b, service: service, cc: cc, config: config}
+	r := &serviceResolver{builder: b, service: service, cc: cc, config: config, tracer: newClientTracer(service)}
 	r.watchdog = deadpeer.New(b.source.Logger())
 	r.keeper = expired.Keeper{Service: service, Filter: b.filter, Logger: b.source.Logger()}
 	r.stop = concurrent.Start(context.Background(), r.run, r.followIdentity)
@@ -206,6 +206,7 @@ type serviceResolver struct {
 	service string
 	cc      resolver.ClientConn
 	config  *serviceconfig.ParseResult
+	tracer  *clientTracer
 	stop    func()
 
 	watchdog *deadpeer.Watchdog

@@ -14,6 +14,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/internal/client/mesh/hostname"
+	"github.com/musterhq/muster/internal/client/telemetry"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -43,9 +44,7 @@ func newOptions(opts []Option) options {
 	o.tracers = cmp.Or(o.tracers, otel.GetTracerProvider())
 	o.meters = cmp.Or(o.meters, otel.GetMeterProvider())
 	if o.propagator == nil {
-		o.propagator = defaultPropagator{
-			propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{}),
-		}
+		o.propagator = telemetry.Propagator{}
 	}
 	if o.serviceOf == nil {
 		o.serviceOf = serviceOfURL

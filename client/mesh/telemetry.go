@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
-	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/attribute"
 	"go.opentelemetry.io/otel/codes"
 	"go.opentelemetry.io/otel/metric"
@@ -40,12 +39,12 @@ const (
 // durationBuckets are in seconds, as recommended by the semantic conventions.
 var durationBuckets = []float64{0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1, 2.5, 5, 7.5, 10}
 
-// telemetry records the spans and metrics of a transport.
+// recorder records the spans and metrics of a transport.
 // Each try has a span, and so has a call without a try.
 //
 // The transport of otelhttp does not fit here: it records the values of query parameters, and hides
 // CloseWrite of an upgraded connection.
-type telemetry struct {
+type recorder struct {
 	tracer     trace.Tracer
 	clientSpan []trace.SpanStartOption
 	propagator propagation.TextMapPropagator
@@ -56,7 +55,7 @@ type telemetry struct {
 	ejections, breakerStateChanges metric.Int64Counter
 }
 
-func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*telemetry, error) {
+func newRecorder(o *options, id *mtls.Identity, services iter.Seq[*service]) (*recorder, error) {
 	meter := o.meters.Meter(scope)
 	var errs []error
 	counter := func(name, unit, description string) metric.Int64Counter {
@@ -64,7 +63,7 @@ func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*
 		errs = append(errs, err)
 		return c
 	}
-	t := &telemetry{
+	t := &recorder{
 		tracer: o.tracers.Tracer(scope), propagator: o.propagator,
 		clientSpan: []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
 		picks: counter("lb.picks", "{pick}",
@@ -111,7 +110,7 @@ func newTelemetry(o *options, id *mtls.Identity, services iter.Seq[*service]) (*
 	return t, nil
 }
 
-func (t *telemetry) close() { _ = t.unregister() }
+func (t *recorder) close() { _ = t.unregister() }
 
 func increment(ctx context.Context, c metric.Int64Counter, service string, attrs ...attribute.KeyValue) {
 	if c.Enabled(ctx) {
@@ -120,7 +119,7 @@ func increment(ctx context.Context, c metric.Int64Counter, service string, attrs
 }
 
 // picked records the result of choosing an instance.
-func (t *telemetry) picked(ctx context.Context, service string, err error) {
+func (t *recorder) picked(ctx context.Context, service string, err error) {
 	if err == nil {
 		increment(ctx, t.picks, service)
 		return
@@ -140,7 +139,7 @@ func (t *telemetry) picked(ctx context.Context, service string, err error) {
 	increment(ctx, t.picks, service, semconv.ErrorTypeKey.String(failure))
 }
 
-func (t *telemetry) balancerChanged(e lb.Event) {
+func (t *recorder) balancerChanged(e lb.Event) {
 	ctx, service := context.Background(), e.Service
 	switch e.Kind {
 	case lb.EventEjected:
@@ -150,29 +149,8 @@ func (t *telemetry) balancerChanged(e lb.Event) {
 	}
 }
 
-// defaultPropagator is the global propagator, or W3C trace context and baggage as long as the
-// application has set none.
-type defaultPropagator struct{ w3c propagation.TextMapPropagator }
-
-func (p defaultPropagator) current() propagation.TextMapPropagator {
-	if global := otel.GetTextMapPropagator(); len(global.Fields()) > 0 {
-		return global
-	}
-	return p.w3c
-}
-
-func (p defaultPropagator) Fields() []string { return p.current().Fields() }
-
-func (p defaultPropagator) Inject(ctx context.Context, c propagation.TextMapCarrier) {
-	p.current().Inject(ctx, c)
-}
-
-func (p defaultPropagator) Extract(ctx context.Context, c propagation.TextMapCarrier) context.Context {
-	return p.current().Extract(ctx, c)
-}
-
 // addTraceHeaders adds the trace context to a shallow copy of a request.
-func (t *telemetry) addTraceHeaders(r *http.Request) {
+func (t *recorder) addTraceHeaders(r *http.Request) {
 	t.propagator.Inject(r.Context(), (*headerCopier)(r))
 }
 
@@ -190,7 +168,7 @@ func (c *headerCopier) Set(key, value string) {
 }
 
 // startSpan starts a client span. It computes the attributes only if the span is recorded.
-func (t *telemetry) startSpan(ctx context.Context, r *http.Request, server string) (context.Context, trace.Span) {
+func (t *recorder) startSpan(ctx context.Context, r *http.Request, server string) (context.Context, trace.Span) {
 	method := methodAttribute(r.Method)
 	ctx, span := t.tracer.Start(ctx, method.Value.AsString(), t.clientSpan...)
 	if span.IsRecording() {
@@ -205,7 +183,7 @@ func (t *telemetry) startSpan(ctx context.Context, r *http.Request, server strin
 }
 
 // startTry starts the span of a try.
-func (t *telemetry) startTry(ctx context.Context, try *try) context.Context {
+func (t *recorder) startTry(ctx context.Context, try *try) context.Context {
 	ctx, try.span = t.startSpan(ctx, try.call.req, try.call.service.name)
 	if i := try.picked.Instance(); try.span.IsRecording() {
 		try.span.SetAttributes(semconv.NetworkPeerAddress(i.Address), semconv.NetworkPeerPort(i.Port))
@@ -217,7 +195,7 @@ func (t *telemetry) startTry(ctx context.Context, try *try) context.Context {
 }
 
 // endTry ends the span of a try and records its duration; see [try.end].
-func (t *telemetry) endTry(try *try, last outcome.Outcome) {
+func (t *recorder) endTry(try *try, last outcome.Outcome) {
 	failure := errorTypeOfTry(try, last)
 	if t.duration.Enabled(try.ctx) {
 		r := try.call.req

@@ -69,7 +69,7 @@ type Transport struct {
 	source    lb.Source
 	balancer  *lb.Balancer
 	instances *instances
-	telemetry *telemetry
+	telemetry *recorder
 	counter   *traffic.Counter // nil unless the source reports calls
 
 	services    sync.Map  // name to *service, for the services that are in use
@@ -110,7 +110,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	}
 	t.counter = traffic.CounterOf(source)
 	var err error
-	if t.telemetry, err = newTelemetry(&o, t.instances.identity, t.calledServices); err != nil {
+	if t.telemetry, err = newRecorder(&o, t.instances.identity, t.calledServices); err != nil {
 		return nil, err
 	}
 	balancing := []lb.Option{lb.WithBreaker(breaker.DefaultConfig()), lb.WithOnChange(t.telemetry.balancerChanged)}
