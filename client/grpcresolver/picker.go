@@ -53,7 +53,7 @@ func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picke
 func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	o := callOptionsOf(info.Ctx)
 	query := lb.Query{
-		Key: o.key, Zone: o.zone, Filter: o.filter,
+		Key: o.key, Zone: o.zone, Filter: o.filter, Tag: p.resolver.tag,
 		Tried: o.tried, Stream: isStream(info), Header: headerFor(info.Ctx, p.policy),
 	}
 	call, err := p.service.Acquire(info.Ctx, query)

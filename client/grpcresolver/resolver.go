@@ -24,6 +24,7 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/client/deadpeer"
+	"github.com/musterhq/muster/internal/client/mesh/hostname"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/lb/expired"
 	"github.com/musterhq/muster/internal/lb/traffic"
@@ -110,7 +111,8 @@ func (b *builder) explainDeadline(
 ) error {
 	err := invoker(ctx, method, req, reply, cc, opts...)
 	if status.Code(err) == codes.DeadlineExceeded && isService(cc) {
-		return lb.AddCacheError(err, b.source, withoutPort(path.Base(cc.CanonicalTarget())))
+		_, service := parseEndpoint(path.Base(cc.CanonicalTarget()))
+		return lb.AddCacheError(err, b.source, service)
 	}
 	return err
 }
@@ -174,7 +176,7 @@ func (b *builder) Build(
 		return nil, errors.New("grpc.WithDisableServiceConfig disables the muster balancer; " +
 			"remove the option or use grpcresolver.DialOptions")
 	}
-	service := registry.FoldName(withoutPort(target.Endpoint()))
+	tag, service := parseEndpoint(target.Endpoint())
 	if target.URL.Host != "" || target.URL.RawQuery != "" || !registry.ValidName(service) {
 		return nil, fmt.Errorf("invalid target %q: must have the form %s:///SERVICE, with no host or query",
 			target.URL.String(), Scheme)
@@ -183,11 +185,20 @@ func (b *builder) Build(
 	if config.Err != nil {
 		return nil, config.Err
 	}
-	r := &serviceResolver{builder: b, service: service, cc: cc, config: config, tracer: newClientTracer(service)}
+	r := &serviceResolver{builder: b, service: service, tag: tag, cc: cc, config: config}
+	r.tracer = newClientTracer(service)
 	r.watchdog = deadpeer.New(b.source.Logger())
 	r.keeper = expired.Keeper{Service: service, Filter: b.filter, Logger: b.source.Logger()}
 	r.stop = concurrent.Start(context.Background(), r.run, r.followIdentity)
 	return r, nil
+}
+
+// parseEndpoint returns the service that a target names, and the tag if it has the form
+// TAG.NAME.service.muster. Unlike a host in a URL, any other name is a service too.
+func parseEndpoint(endpoint string) (tag, service string) {
+	host := withoutPort(endpoint)
+	tag, service = hostname.Split(host)
+	return tag, registry.FoldName(cmp.Or(service, host))
 }
 
 // withoutPort removes the port from a target such as payments:8080, because the registry knows the
@@ -204,6 +215,7 @@ func withoutPort(endpoint string) string {
 type serviceResolver struct {
 	*builder
 	service string
+	tag     string // in the target; can be empty
 	cc      resolver.ClientConn
 	config  *serviceconfig.ParseResult
 	tracer  *clientTracer

@@ -97,6 +97,7 @@ func TestTargetsNameServices(t *testing.T) {
 	}
 	for _, target := range []string{
 		"payments", "payments:8080", "team:payments", "team:payments:8080", "payments.eu:443",
+		"payments.service.muster", "Payments.Service.Muster.:443", "team:payments.service.muster",
 	} {
 		conn, err := grpc.NewClient("muster:///"+target,
 			grpc.WithResolvers(r), grpc.WithNoProxy(), inMemory,
@@ -109,6 +110,25 @@ func TestTargetsNameServices(t *testing.T) {
 		}
 		_ = conn.Close()
 	}
+}
+
+func TestTagInTheTargetSelectsInstances(t *testing.T) {
+	reg := registry.New()
+	startServers(t, reg, "a", "b")
+	tagged := startServer(t, "tagged").instance()
+	tagged.Tags = []string{"v2.1"}
+	if _, err := reg.Register(tagged); err != nil {
+		t.Fatal(err)
+	}
+	dialing := []grpc.DialOption{inMemory}
+	client := dialWithOptions(t, "muster:///V2.1.payments.service.muster", lb.Local(reg), dialing)
+	for range 20 {
+		var got registry.Instance
+		if _, err := call(t.Context(), client, grpcresolver.Instance(&got)); err != nil || got.ID != tagged.ID {
+			t.Fatalf("got %v from %q, want success from the instance with the tag", err, got.ID)
+		}
+	}
+	checkUnavailable(t, dialWithOptions(t, "muster:///v3.payments.service.muster", lb.Local(reg), dialing), `tag "v3"`)
 }
 
 func TestInvalidTargets(t *testing.T) {

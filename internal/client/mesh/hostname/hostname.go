@@ -1,5 +1,5 @@
-// Package hostname maps host names to service names and tags. It is shared by package mesh and the
-// proxy.
+// Package hostname maps host names to service names and tags. It is shared by package mesh,
+// package grpcresolver and the proxy.
 package hostname
 
 import (
