@@ -191,21 +191,50 @@ type Query struct {
 	// It is for Muster's own use and may change in any release.
 	Baseline bool
 
+	// Connecting holds the IDs of the instances whose connections are not ready yet. The balancer
+	// selects one of them only if the call's key, zone or version asks for it, or if no other
+	// instance accepts the call.
+	//
+	// It is for Muster's own use and may change in any release.
+	Connecting map[string]bool
+
+	// Seed, if not zero, replaces the random number that chooses the version of a call without a
+	// key. A call that waits for a connection and asks again then stays with its version.
+	//
+	// It is for Muster's own use and may change in any release.
+	Seed uint64
+
 	sticky string // the sticky value of Header; Acquire sets it
 }
 
 // keyOrSticky returns what identifies the user of the call, or "".
 func (q *Query) keyOrSticky() string { return cmp.Or(q.Key, q.sticky) }
 
+// WithoutConnecting returns a copy of q that excludes the instances in [Query.Connecting].
+//
+// It is for Muster's own use and may change in any release.
+func (q *Query) WithoutConnecting() Query {
+	narrowed := *q
+	narrowed.Tried = &Tried{skipped: q.Connecting}
+	if q.Tried != nil {
+		narrowed.Tried.ids = q.Tried.ids
+	}
+	narrowed.Connecting = nil
+	return narrowed
+}
+
 // Tried records which instances a call has already tried, so that retries can avoid them. The zero
 // value is an empty set. It is not safe for concurrent use.
-type Tried struct{ ids []string }
+type Tried struct {
+	ids     []string
+	skipped map[string]bool // see [Query.WithoutConnecting]
+}
 
 // Add adds the instance with the given ID to the set.
 func (t *Tried) Add(id string) { t.ids = append(t.ids, id) }
 
 // Has reports whether the set contains the given instance ID. A nil set is treated as empty.
-func (t *Tried) Has(id string) bool { return t != nil && slices.Contains(t.ids, id) }
+func (t *Tried) Has(id string) bool { return t != nil && (slices.Contains(t.ids, id) || t.skipped[id]) }
 
 // Len returns the number of instances in the set. A nil set is treated as empty.
 func (t *Tried) Len() int {

@@ -41,7 +41,7 @@ func (v *view) closedAtPublish() int {
 
 // acquireWithBreakers begins a call at an endpoint whose circuit breaker admits it.
 func (v *view) acquireWithBreakers(q *Query, now time.Duration) (Call, error) {
-	if e := v.drawHalfOpen(); e != nil && !q.Tried.Has(e.id) {
+	if e := v.drawHalfOpen(); e != nil && q.canProbe(e) {
 		if call, err := e.tryBreaker(q, now); err == nil {
 			return call, nil
 		}
@@ -70,6 +70,9 @@ func (v *view) acquireWithBreakers(q *Query, now time.Duration) (Call, error) {
 	}
 	return Call{}, rejection
 }
+
+// canProbe reports whether the call can be the probe of an endpoint without waiting for it.
+func (q *Query) canProbe(e *endpoint) bool { return !q.Tried.Has(e.id) && !q.Connecting[e.id] }
 
 // tryBreaker begins a call if the circuit breaker of the endpoint admits it.
 func (e *endpoint) tryBreaker(q *Query, now time.Duration) (Call, error) {

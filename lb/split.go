@@ -161,7 +161,7 @@ func (s *selection) groupsFor(q *Query) []group {
 	if len(s.groups) == 1 {
 		return s.groups
 	}
-	user := rand.Uint64()
+	user := cmp.Or(q.Seed, rand.Uint64())
 	if value := q.keyOrSticky(); value != "" {
 		user = rendezvous.Hash(value)
 	}

@@ -64,11 +64,11 @@ type clientBalancer struct {
 	lb           *lb.Balancer // nil until the resolver has sent instances
 	service      *lb.Service
 	resolver     *serviceResolver
-	picker       *picker              // the last one; can be nil
-	emptyErr     error                // why there are no instances
-	policy       *registry.Policy     // can be nil
-	unreadySince map[string]time.Time // for each version without a ready connection
-	resolving    bool                 // during UpdateClientConnState
+	picker       *picker          // the last one; can be nil
+	emptyErr     error            // why there are no instances
+	policy       *registry.Policy // can be nil
+	connecting   connecting
+	resolving    bool // during UpdateClientConnState
 	state        connState
 	publishedAt  time.Time
 	publishedLen int // ready connections in the last picker
@@ -147,7 +147,7 @@ func (b *clientBalancer) UpdateState(s balancer.State) {
 	if b.resolving || !canWait || time.Since(b.publishedAt) >= batchDelay {
 		b.publish()
 	} else {
-		b.publishAfter(batchDelay)
+		b.publishSoon()
 	}
 }
 
@@ -175,13 +175,12 @@ func (b *clientBalancer) publish() {
 	b.publishedLen = b.state.ready
 }
 
-// publishAfter publishes the state again after a delay, unless that is already scheduled. It takes
-// no lock, because pickers call it.
-func (b *clientBalancer) publishAfter(delay time.Duration) {
+// publishSoon publishes the state again after [batchDelay], unless that is already scheduled.
+func (b *clientBalancer) publishSoon() {
 	if !b.updatePending.CompareAndSwap(false, true) {
 		return
 	}
-	time.AfterFunc(delay, func() {
+	time.AfterFunc(batchDelay, func() {
 		b.updatePending.Store(false)
 		b.mu.Lock()
 		defer b.mu.Unlock()
@@ -192,12 +191,15 @@ func (b *clientBalancer) publishAfter(delay time.Duration) {
 }
 
 // updateInstances passes the instances to the [lb.Balancer]. Those without a ready connection are
-// unhealthy. The caller must hold b.mu.
+// unhealthy, unless calls wait for them. The caller must hold b.mu.
 func (b *clientBalancer) updateInstances() {
-	instances, awaited := make([]registry.Instance, len(b.state.children)), b.awaitedInstances()
+	b.updateConnecting()
+	irreplaceable := b.irreplaceableInstances()
+	instances := make([]registry.Instance, len(b.state.children))
 	for n, c := range b.state.children {
 		instances[n] = *instanceOf(c.Endpoint)
-		if c.State.ConnectivityState != connectivity.Ready && !awaited[instances[n].ID] {
+		isAwaited := b.connecting.ids[instances[n].ID] || irreplaceable[instances[n].ID]
+		if c.State.ConnectivityState != connectivity.Ready && !isAwaited {
 			// With Expired, the balancer could keep it in use.
 			instances[n].Status = registry.Unhealthy
 			instances[n].Expired = false

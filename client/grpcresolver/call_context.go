@@ -2,6 +2,7 @@ package grpcresolver
 
 import (
 	"context"
+	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -21,6 +22,7 @@ type callOptions struct {
 	instance *registry.Instance // receives the chosen instance; can be nil
 	report   *callReport        // nil except in a unary call with the interceptor
 	trace    *callTrace         // nil without the interceptors
+	seed     uint64             // see [lb.Query.Seed]
 	stream   bool
 
 	// finalError receives the error of a try that must not be repeated. It is nil without the
@@ -96,6 +98,7 @@ func forCall(ctx context.Context, stream bool, report *callReport, opts []grpc.C
 	o.stream = o.stream || stream
 	o.instance = nil
 	o.report = report
+	o.seed = rand.Uint64()
 	o.trace = &callTrace{inheritedTag: otelgrpcTag(ctx)}
 	for _, opt := range opts {
 		if opt, ok := opt.(instanceOption); ok {

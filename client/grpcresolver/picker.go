@@ -3,6 +3,7 @@ package grpcresolver
 import (
 	"context"
 	"errors"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/balancer/endpointsharding"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
@@ -23,20 +25,22 @@ import (
 
 // picker chooses the connection of each call.
 type picker struct {
-	resolver *serviceResolver
-	service  *lb.Service
-	policy   *registry.Policy           // can be nil
-	conns    map[string]balancer.Picker // by instance ID
-	final    atomic.Bool                // false if another picker will follow, for example for a new connection
+	resolver   *serviceResolver
+	service    *lb.Service
+	policy     *registry.Policy           // can be nil
+	conns      map[string]balancer.Picker // by instance ID
+	connecting connecting
+	final      atomic.Bool // false if another picker will follow, for example for a new connection
 }
 
 // newPicker returns a picker for the connections. The caller must hold b.mu.
 func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picker {
 	p := &picker{
-		resolver: b.resolver,
-		service:  b.service,
-		policy:   b.policy,
-		conns:    make(map[string]balancer.Picker, len(children)),
+		resolver:   b.resolver,
+		service:    b.service,
+		policy:     b.policy,
+		connecting: b.connecting,
+		conns:      make(map[string]balancer.Picker, len(children)),
 	}
 	p.final.Store(true)
 	for _, c := range children {
@@ -55,17 +59,18 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	query := lb.Query{
 		Key: o.key, Zone: o.zone, Filter: o.filter, Tag: p.resolver.tag,
 		Tried: o.tried, Stream: isStream(info), Header: headerFor(info.Ctx, p.policy),
+		Connecting: p.connecting.ids, Seed: o.seed,
 	}
-	call, err := p.service.Acquire(info.Ctx, query)
+	call, err := p.acquireInTime(info.Ctx, &query)
 	if err != nil && o.tried.Len() > 0 { // No other instance accepts the call.
 		o.tried.Reset()
-		call, err = p.service.Acquire(info.Ctx, query)
+		call, err = p.acquireInTime(info.Ctx, &query)
 	}
 	if err != nil {
 		return balancer.PickResult{}, p.reject(err)
 	}
 	conn, ok := p.conns[call.Instance().ID]
-	if !ok { // The instance is new. The picker that has its connection will follow.
+	if !ok { // The picker that has its connection will follow.
 		call.Done(lb.Outcome{Result: lb.Neutral})
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
 	}
@@ -204,4 +209,17 @@ func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, err
 		err = lb.AddCacheError(err, p.source, p.service)
 	}
 	return picked, err
+}
+
+// headerFor returns the metadata of a call that a policy asks for. The policy can be nil.
+func headerFor(ctx context.Context, policy *registry.Policy) http.Header {
+	if policy == nil || (policy.PinHeader == "" && policy.Sticky == (registry.Sticky{})) {
+		return nil
+	}
+	md, _ := metadata.FromOutgoingContext(ctx)
+	header := http.Header{}
+	for _, name := range []string{policy.PinHeader, policy.Sticky.Header, "Cookie"} {
+		header[http.CanonicalHeaderKey(name)] = md.Get(name)
+	}
+	return header
 }

@@ -138,7 +138,7 @@ func newReadyPicker(
 // TestNewConnectionsShareAPicker: otherwise 1,000 new connections would create 1,000 pickers.
 func TestNewConnectionsShareAPicker(t *testing.T) {
 	for _, c := range []struct{ instances, atOnce, pickers int }{
-		{1, 1, 2}, {smallService, smallService, smallService + 1}, {1000, 500, 40},
+		{1, 1, 3}, {smallService, smallService, smallService + 2}, {1000, 500, 40},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			cc, b := startBalancer(t, c.instances, balancerBuilder{}, "adaptive", nil)
