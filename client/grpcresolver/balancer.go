@@ -2,17 +2,21 @@ package grpcresolver
 
 import (
 	"fmt"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"go.opentelemetry.io/otel"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/base"
 	"google.golang.org/grpc/balancer/endpointsharding"
 	"google.golang.org/grpc/balancer/pickfirst"
 	"google.golang.org/grpc/connectivity"
 
+	"github.com/musterhq/muster/internal/client/telemetry"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -63,6 +67,7 @@ type clientBalancer struct {
 	closed       bool
 	lb           *lb.Balancer // nil until the resolver has sent instances
 	service      *lb.Service
+	metrics      *telemetry.BalancerMetrics
 	resolver     *serviceResolver
 	picker       *picker          // the last one; can be nil
 	emptyErr     error            // why there are no instances
@@ -103,20 +108,37 @@ func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error
 	})
 }
 
-// beginUpdate creates the [lb.Balancer] at the first update.
-func (b *clientBalancer) beginUpdate(state *resolverState) (err error) {
+func (b *clientBalancer) beginUpdate(state *resolverState) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.lb == nil {
-		if b.lb, err = state.resolver.options.newBalancer(); err != nil {
+	if b.resolver == nil {
+		if err := b.start(state.resolver); err != nil {
 			return err
 		}
-		b.service = b.lb.Service(state.resolver.service)
-		b.resolver = state.resolver
 	}
 	b.emptyErr = state.emptyErr
 	b.policy = state.policy
 	b.resolving = true
+	return nil
+}
+
+// start creates the [lb.Balancer] and its metrics at the first update. The caller must hold b.mu.
+func (b *clientBalancer) start(r *serviceResolver) error {
+	// The balancer has no events until it has instances, and b.metrics is set by then.
+	balancing, err := r.options.newBalancer(func(e lb.Event) { b.metrics.BalancerChanged(e) })
+	if err != nil {
+		return err
+	}
+	service := balancing.Service(r.service)
+	services := maps.All(map[string]*lb.Service{r.service: service})
+	b.metrics, err = telemetry.NewBalancerMetrics(otel.GetMeterProvider(), mtls.IdentityOf(r.source), services)
+	if err != nil {
+		_ = balancing.Close()
+		return err
+	}
+	b.lb = balancing
+	b.service = service
+	b.resolver = r
 	return nil
 }
 
@@ -168,7 +190,7 @@ func (b *clientBalancer) publish() {
 		s.Picker = b.picker
 	}
 	if b.resolver != nil {
-		s.Picker = &reportingPicker{s.Picker, b.resolver}
+		s.Picker = &reportingPicker{s.Picker, b.resolver, b.metrics}
 	}
 	b.ClientConn.UpdateState(s)
 	b.publishedAt = time.Now()
@@ -215,5 +237,6 @@ func (b *clientBalancer) Close() {
 	b.closed = true
 	if b.lb != nil {
 		_ = b.lb.Close()
+		b.metrics.Close()
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 
 	"github.com/musterhq/muster/internal/client/outcome"
+	"github.com/musterhq/muster/internal/client/telemetry"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -190,6 +191,7 @@ func isStream(info balancer.PickInfo) bool {
 type reportingPicker struct {
 	balancer.Picker
 	*serviceResolver
+	metrics *telemetry.BalancerMetrics
 }
 
 func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
@@ -199,6 +201,7 @@ func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, err
 	callOptionsOf(info.Ctx).trace.useTracer(info.Ctx, p.tracer)
 	picked, err := p.Picker.Pick(info)
 	if err == nil {
+		p.metrics.Picked(info.Ctx, p.service, nil)
 		return picked, nil
 	}
 	report, waits := callOptionsOf(info.Ctx).report, errors.Is(err, balancer.ErrNoSubConnAvailable)
@@ -206,6 +209,7 @@ func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, err
 		p.record(report, traffic.NoInstance())
 	}
 	if !waits {
+		p.metrics.Picked(info.Ctx, p.service, err)
 		err = lb.AddCacheError(err, p.source, p.service)
 	}
 	return picked, err

@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/testutil"
+	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -92,7 +93,8 @@ func startBalancer(
 	}
 	cc := &fakeClientConn{}
 	b := policy.Build(cc, balancer.BuildOptions{Target: resolver.Target{URL: url.URL{Scheme: Scheme}}})
-	r := &serviceResolver{builder: &builder{options: &options{strategy: strategy}}, service: "payments"}
+	r := &serviceResolver{service: "payments"}
+	r.builder = &builder{source: sourcetest.Empty(), options: &options{strategy: strategy}}
 	state := &resolverState{resolver: r, endpoints: endpoints(list, mutualTLS{})}
 	err := b.UpdateClientConnState(balancer.ClientConnState{
 		BalancerConfig: config,

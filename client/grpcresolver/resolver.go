@@ -49,9 +49,10 @@ type options struct {
 	counter       *traffic.Counter // nil unless the source reports calls
 }
 
-// newBalancer returns a balancer with the same defaults as that of package mesh.
-func (o *options) newBalancer() (*lb.Balancer, error) {
-	opts := []lb.Option{lb.WithBreaker(breaker.DefaultConfig())}
+// newBalancer returns a balancer with the same defaults as that of package mesh. onChange can
+// be nil.
+func (o *options) newBalancer(onChange func(lb.Event)) (*lb.Balancer, error) {
+	opts := []lb.Option{lb.WithBreaker(breaker.DefaultConfig()), lb.WithOnChange(onChange)}
 	// Only the default strategy avoids an instance that responds with errors.
 	if o.strategy != lb.Strategies()[0] {
 		opts = append(opts, lb.WithEjection(lb.Ejection{}))
@@ -131,7 +132,7 @@ func New(source lb.Source, opts ...Option) (resolver.Builder, error) {
 	for _, opt := range opts {
 		opt(o)
 	}
-	b, err := o.newBalancer() // only to check the options, and for the filter
+	b, err := o.newBalancer(nil) // only to check the options, and for the filter
 	if err != nil {
 		return nil, err
 	}

@@ -298,7 +298,7 @@ func (c *call) retriesLeft() int { return c.maxRetries - int(c.retries.Load()) }
 func (c *call) spendBudget() bool {
 	ok := c.service.budget.spend()
 	if !ok {
-		increment(c.ctx, c.transport.telemetry.exhausted, c.service.name)
+		c.transport.telemetry.BudgetExhausted(c.ctx, c.service.name)
 	}
 	return ok
 }

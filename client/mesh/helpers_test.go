@@ -379,9 +379,9 @@ func (b *streamBody) Close() error {
 
 // endpoints calls f for each known instance.
 func (t *Transport) endpoints(f func(service string, e *lb.Endpoint)) {
-	for s := range t.calledServices {
-		for _, e := range s.balancer.Endpoints() {
-			f(s.name, &e)
+	for name, service := range t.calledServices {
+		for _, e := range service.Endpoints() {
+			f(name, &e)
 		}
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -476,7 +476,7 @@ func TestUnusedServicesAreFreed(t *testing.T) {
 			}
 		}
 		synctest.Sleep(11 * time.Minute)
-		if n := len(slices.Collect(tr.calledServices)) + len(tr.instances.services); n > 0 {
+		if n := len(maps.Collect(tr.calledServices)) + len(tr.instances.services); n > 0 {
 			t.Errorf("%d entries are left, want none", n)
 		}
 		get(t, c, 200, "200 ")

@@ -2,7 +2,6 @@ package mesh
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"maps"
 	"net/http"
@@ -19,21 +18,10 @@ import (
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/client/outcome"
+	"github.com/musterhq/muster/internal/client/telemetry"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
-	"github.com/musterhq/muster/registry"
-)
-
-const scope = "github.com/musterhq/muster/client/mesh"
-
-// The attributes that OpenTelemetry does not define. Metrics do not name the instance, because
-// there can be too many.
-const (
-	serviceKey = attribute.Key("muster.service")
-	stateKey   = attribute.Key("state")
-	reasonKey  = attribute.Key("reason")
 )
 
 // durationBuckets are in seconds, as recommended by the semantic conventions.
@@ -45,108 +33,32 @@ var durationBuckets = []float64{0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5,
 // The transport of otelhttp does not fit here: it records the values of query parameters, and hides
 // CloseWrite of an upgraded connection.
 type recorder struct {
+	*telemetry.BalancerMetrics
 	tracer     trace.Tracer
 	clientSpan []trace.SpanStartOption
 	propagator propagation.TextMapPropagator
-	unregister func() error
-
-	duration                       metric.Float64Histogram
-	picks, rejected, exhausted     metric.Int64Counter
-	ejections, breakerStateChanges metric.Int64Counter
+	duration   metric.Float64Histogram
 }
 
-func newRecorder(o *options, id *mtls.Identity, services iter.Seq[*service]) (*recorder, error) {
-	meter := o.meters.Meter(scope)
-	var errs []error
-	counter := func(name, unit, description string) metric.Int64Counter {
-		c, err := meter.Int64Counter(name, metric.WithUnit(unit), metric.WithDescription(description))
-		errs = append(errs, err)
-		return c
-	}
-	t := &recorder{
-		tracer: o.tracers.Tracer(scope), propagator: o.propagator,
-		clientSpan: []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
-		picks: counter("lb.picks", "{pick}",
-			"Number of load balancer picks. The error.type attribute is set if the pick failed."),
-		rejected: counter("breaker.rejected", "{pick}",
-			"Number of times no instance could be selected because all circuit breakers were open."),
-		exhausted: counter("retry.budget.exhausted", "{try}",
-			"Number of retries and hedged requests denied by the retry budget."),
-		ejections:           counter("lb.ejections", "{ejection}", "Number of instances ejected as outliers."),
-		breakerStateChanges: counter("breaker.transitions", "{transition}", "Number of circuit breaker state changes."),
-	}
-	var err error
-	t.duration, err = meter.Float64Histogram("http.client.request.duration", metric.WithUnit("s"),
+func newRecorder(o *options, id *mtls.Identity, services iter.Seq2[string, *lb.Service]) (*recorder, error) {
+	duration, err := o.meters.Meter(telemetry.Scope).Float64Histogram("http.client.request.duration",
+		metric.WithUnit("s"),
 		metric.WithDescription("Duration of HTTP client requests."),
 		metric.WithExplicitBucketBoundaries(durationBuckets...))
-	errs = append(errs, err)
-	gauge, err := meter.Int64ObservableGauge("lb.endpoints", metric.WithUnit("{endpoint}"),
-		metric.WithDescription("Number of known instances, by state."))
-	errs = append(errs, err)
-	renewals, err := meter.Int64ObservableGauge("identity.renewal.failures", metric.WithUnit("{renewal}"),
-		metric.WithDescription("Number of consecutive failed certificate renewals."))
-	errs = append(errs, err)
-	registration, err := meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
-		if id != nil {
-			o.ObserveInt64(renewals, int64(id.State().Failures))
-		}
-		for s := range services {
-			counts := map[lb.State]int64{}
-			for _, e := range s.balancer.Endpoints() {
-				counts[e.State]++
-			}
-			for state, count := range counts {
-				attrs := metric.WithAttributes(serviceKey.String(s.name), stateKey.String(string(state)))
-				o.ObserveInt64(gauge, count, attrs)
-			}
-		}
-		return nil
-	}, gauge, renewals)
-	errs = append(errs, err)
-	if err := errors.Join(errs...); err != nil {
+	if err != nil {
 		return nil, err
 	}
-	t.unregister = registration.Unregister
-	return t, nil
-}
-
-func (t *recorder) close() { _ = t.unregister() }
-
-func increment(ctx context.Context, c metric.Int64Counter, service string, attrs ...attribute.KeyValue) {
-	if c.Enabled(ctx) {
-		c.Add(ctx, 1, metric.WithAttributes(append(attrs, serviceKey.String(service))...))
+	metrics, err := telemetry.NewBalancerMetrics(o.meters, id, services)
+	if err != nil {
+		return nil, err
 	}
-}
-
-// picked records the result of choosing an instance.
-func (t *recorder) picked(ctx context.Context, service string, err error) {
-	if err == nil {
-		increment(ctx, t.picks, service)
-		return
-	}
-	failure := errorType(0, err)
-	switch {
-	case errors.Is(err, lb.ErrAllTried):
-		failure = "all_tried"
-	case errors.Is(err, registry.ErrServiceNotFound):
-		failure = "service_not_found"
-	case errors.Is(err, registry.ErrNoHealthyInstances):
-		failure = "no_healthy_instances"
-	case errors.Is(err, breaker.ErrOpen):
-		failure = "breaker_open"
-		increment(ctx, t.rejected, service)
-	}
-	increment(ctx, t.picks, service, semconv.ErrorTypeKey.String(failure))
-}
-
-func (t *recorder) balancerChanged(e lb.Event) {
-	ctx, service := context.Background(), e.Service
-	switch e.Kind {
-	case lb.EventEjected:
-		increment(ctx, t.ejections, service, reasonKey.String(e.Reason))
-	case lb.EventBreaker:
-		increment(ctx, t.breakerStateChanges, service, stateKey.String(e.Reason))
-	}
+	return &recorder{
+		BalancerMetrics: metrics,
+		tracer:          o.tracers.Tracer(telemetry.Scope),
+		clientSpan:      []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindClient)},
+		propagator:      o.propagator,
+		duration:        duration,
+	}, nil
 }
 
 // addTraceHeaders adds the trace context to a shallow copy of a request.
@@ -261,12 +173,8 @@ func resultAttributes(r *http.Response, failure string) (attrs []attribute.KeyVa
 // errorType returns the attribute error.type of a request without a try, or "" if it did not fail.
 func errorType(status int, err error) string {
 	switch {
-	case errors.Is(err, context.Canceled):
-		return "canceled"
-	case errors.Is(err, context.DeadlineExceeded):
-		return "timeout"
 	case err != nil:
-		return semconv.ErrorType(err).Value.AsString()
+		return telemetry.ErrorType(err)
 	case status >= http.StatusBadRequest:
 		return strconv.Itoa(status)
 	default:

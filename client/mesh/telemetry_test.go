@@ -179,7 +179,7 @@ func TestRejectionMetrics(t *testing.T) {
 		{Kind: lb.EventEjected, Service: "payments", Reason: "consecutive failures"},
 		{Kind: lb.EventReturned, Service: "payments"},
 	} {
-		tr.telemetry.balancerChanged(e)
+		tr.telemetry.BalancerChanged(e)
 	}
 	m.check(t, map[string]int64{
 		"lb.ejections{muster.service=payments,reason=consecutive failures}": 1,

@@ -113,7 +113,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	if t.telemetry, err = newRecorder(&o, t.instances.identity, t.calledServices); err != nil {
 		return nil, err
 	}
-	balancing := []lb.Option{lb.WithBreaker(breaker.DefaultConfig()), lb.WithOnChange(t.telemetry.balancerChanged)}
+	balancing := []lb.Option{lb.WithBreaker(breaker.DefaultConfig()), lb.WithOnChange(t.telemetry.BalancerChanged)}
 	// Only the default strategy avoids an instance that responds with errors.
 	if o.strategy != lb.Strategies()[0] {
 		balancing = append(balancing, lb.WithEjection(lb.Ejection{}))
@@ -124,7 +124,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 	balancing = append(balancing, o.balancing...)
 	t.balancer, err = lb.New(o.strategy, source, append(balancing, lb.WithOnInstances(t.instancesChanged))...)
 	if err != nil {
-		t.telemetry.close()
+		t.telemetry.Close()
 		return nil, fmt.Errorf("mesh: %w", err)
 	}
 	t.instances.balancer = t.balancer
@@ -199,7 +199,7 @@ func (t *Transport) CloseIdleConnections() {
 func (t *Transport) Close() error {
 	t.closed.Store(true)
 	err := t.balancer.Close() // This removes all instances.
-	t.telemetry.close()
+	t.telemetry.Close()
 	t.options.base.CloseIdleConnections()
 	return err
 }
@@ -223,8 +223,8 @@ func (t *Transport) instancesChanged(service string, instances []registry.Instan
 }
 
 // calledServices yields the services that are in use.
-func (t *Transport) calledServices(yield func(*service) bool) {
-	t.services.Range(func(_, s any) bool { return yield(s.(*service)) })
+func (t *Transport) calledServices(yield func(string, *lb.Service) bool) {
+	t.services.Range(func(name, s any) bool { return yield(name.(string), s.(*service).balancer) })
 }
 
 type instanceKey struct{}

@@ -92,7 +92,7 @@ func (t *try) chooseInstance() (err error) {
 			Untrusted: c.isUntrusted(),
 			Baseline:  c.needsBaseline,
 		})
-		c.transport.telemetry.picked(c.ctx, c.service.name, err)
+		c.transport.telemetry.Picked(c.ctx, c.service.name, err)
 		if err != nil {
 			return err
 		}
