@@ -190,7 +190,7 @@ func (b *clientBalancer) publish() {
 		s.Picker = b.picker
 	}
 	if b.resolver != nil {
-		s.Picker = &reportingPicker{s.Picker, b.resolver, b.metrics}
+		s.Picker = &reportingPicker{s.Picker, b.resolver, b.metrics, b.policy}
 	}
 	b.ClientConn.UpdateState(s)
 	b.publishedAt = time.Now()

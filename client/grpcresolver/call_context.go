@@ -2,32 +2,21 @@ package grpcresolver
 
 import (
 	"context"
-	"math/rand/v2"
-	"strings"
-	"sync/atomic"
-	"time"
 
 	"google.golang.org/grpc"
 
-	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
 
 // callOptions are the options that a context carries for its calls.
 type callOptions struct {
-	key      string
-	zone     string
-	filter   string
-	tried    *lb.Tried          // can be nil
-	instance *registry.Instance // receives the chosen instance; can be nil
-	report   *callReport        // nil except in a unary call with the interceptor
-	trace    *callTrace         // nil without the interceptors
-	seed     uint64             // see [lb.Query.Seed]
-	stream   bool
-
-	// finalError receives the error of a try that must not be repeated. It is nil without the
-	// interceptors.
-	finalError *atomic.Pointer[error]
+	key        string
+	zone       string
+	filter     string
+	stream     bool
+	idempotent bool
+	noRetry    bool
+	callState
 }
 
 type callOptionsKey struct{}
@@ -72,9 +61,23 @@ func WithFilter(ctx context.Context, expression string) context.Context {
 // Use it for long-running calls, such as long polls. Streaming RPCs do not need it.
 //
 // The balancer does not measure the latency of streams. It also does not count open streams as load
-// when it picks an instance for a unary call.
+// when it picks an instance for a unary call. The timeouts and retries of the service's policy do
+// not apply to streams.
 func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
+}
+
+// Retryable returns a copy of ctx that marks unary calls as safe to send more than once, even if the
+// service's policy does not declare them idempotent.
+func Retryable(ctx context.Context) context.Context {
+	return withCallOption(ctx, func(o *callOptions) { o.idempotent = true })
+}
+
+// NoRetry returns a copy of ctx that disables the retries of the service's policy. It does not affect
+// a retryPolicy in the gRPC service config, and gRPC still repeats a call that no server has
+// processed.
+func NoRetry(ctx context.Context) context.Context {
+	return withCallOption(ctx, func(o *callOptions) { o.noRetry = true })
 }
 
 // Instance returns a call option that sets *i to the instance that handled the call. If the call
@@ -86,57 +89,4 @@ func Instance(i *registry.Instance) grpc.CallOption { return instanceOption{inst
 type instanceOption struct {
 	grpc.EmptyCallOption
 	instance *registry.Instance
-}
-
-func isService(cc *grpc.ClientConn) bool { return strings.HasPrefix(cc.CanonicalTarget(), Scheme+":") }
-
-// forCall returns a context with the state that the tries of one call share.
-func forCall(ctx context.Context, stream bool, report *callReport, opts []grpc.CallOption) context.Context {
-	o := callOptionsOf(ctx)
-	o.tried = &lb.Tried{}
-	o.finalError = new(atomic.Pointer[error])
-	o.stream = o.stream || stream
-	o.instance = nil
-	o.report = report
-	o.seed = rand.Uint64()
-	o.trace = &callTrace{inheritedTag: otelgrpcTag(ctx)}
-	for _, opt := range opts {
-		if opt, ok := opt.(instanceOption); ok {
-			o.instance = opt.instance
-		}
-	}
-	return context.WithValue(withoutStaleTraceHeaders(ctx), callOptionsKey{}, o)
-}
-
-// UnaryInterceptor sends each retry of a unary call to a different instance when possible. The
-// balancer cannot do this alone, because gRPC does not tell it which attempts belong to the same
-// call. Install the interceptor with [google.golang.org/grpc.WithChainUnaryInterceptor].
-func UnaryInterceptor(
-	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
-	opts ...grpc.CallOption,
-) error {
-	if !isService(cc) {
-		return invoker(ctx, method, req, reply, cc, opts...)
-	}
-	start, report := time.Now(), &callReport{}
-	ctx = forCall(ctx, false, report, opts)
-	err := invoker(ctx, method, req, reply, cc, opts...)
-	callOptionsOf(ctx).trace.end(ctx, method, start, err)
-	report.end(time.Since(start), err)
-	return err
-}
-
-// StreamInterceptor is like [UnaryInterceptor], but for streaming calls.
-func StreamInterceptor(
-	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
-	opts ...grpc.CallOption,
-) (grpc.ClientStream, error) {
-	if !isService(cc) {
-		return streamer(ctx, desc, cc, method, opts...)
-	}
-	start := time.Now()
-	ctx = forCall(ctx, desc.ClientStreams || desc.ServerStreams, nil, opts)
-	stream, err := streamer(ctx, desc, cc, method, opts...)
-	callOptionsOf(ctx).trace.end(ctx, method, start, err)
-	return stream, err
 }

@@ -93,14 +93,14 @@ func (s *server) instance() registry.Instance {
 }
 
 // startServer starts an instance that is not registered.
-func startServer(t testing.TB, id string) *server {
+func startServer(t testing.TB, id string, opts ...grpc.ServerOption) *server {
 	t.Helper()
-	return serve(t, id, network.Listen())
+	return serve(t, id, network.Listen(), opts...)
 }
 
-func serve(t testing.TB, id string, listener net.Listener) *server {
+func serve(t testing.TB, id string, listener net.Listener, opts ...grpc.ServerOption) *server {
 	t.Helper()
-	s := &server{Server: grpc.NewServer(), id: id, address: listener.Addr().String()}
+	s := &server{Server: grpc.NewServer(opts...), id: id, address: listener.Addr().String()}
 	healthpb.RegisterHealthServer(s.Server, s)
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = s.Serve(listener) })

@@ -1,6 +1,7 @@
 package grpcresolver
 
 import (
+	"errors"
 	"strconv"
 	"time"
 
@@ -15,15 +16,14 @@ import (
 // pushbackTrailer holds the time after which a server that is overloaded accepts a retry.
 const pushbackTrailer = "grpc-retry-pushback-ms"
 
-// judge returns the outcome of a try. The deadline is that of the caller, or zero.
+// judge returns the outcome of a try. The deadline is that of the caller or the policy, or zero.
 func judge(info *balancer.DoneInfo, start, deadline time.Time, isStream bool) outcome.Outcome {
 	isLongStream := isStream && time.Since(start) >= lb.MinResponseWait
 	code := status.Code(info.Err)
 	o := outcome.OfGRPC(strconv.Itoa(int(code)), len(info.Trailer[pushbackTrailer]) > 0)
 	o.Err = info.Err
 
-	deadlineIsOver := !deadline.IsZero() && !time.Now().Before(deadline)
-	expired := code == codes.DeadlineExceeded && deadlineIsOver
+	expired := code == codes.DeadlineExceeded && hasPassed(deadline)
 	switch {
 	case !info.BytesSent: // For example, the caller has no credentials, or the connection broke and gRPC picks again.
 		o.Cause = outcome.InvalidRequest
@@ -31,8 +31,10 @@ func judge(info *balancer.DoneInfo, start, deadline time.Time, isStream bool) ou
 		o = outcome.Outcome{Cause: outcome.Success}
 	case code == codes.Canceled, expired && isLongStream:
 		o.Cause = outcome.Canceled
+	case errors.Is(info.Err, errTryTimeout):
+		o = outcome.Outcome{Cause: outcome.Timeout, Err: info.Err}
 	case expired:
-		o.Cause = outcome.Deadline
+		o = outcome.Outcome{Cause: outcome.Deadline, Err: info.Err}
 	case code == codes.ResourceExhausted && !info.BytesReceived: // The request is too large for the client.
 		o.Cause = outcome.InvalidRequest
 	case o.Cause == outcome.Unavailable && isLongStream: // The restart of a server must open no breaker.

@@ -3,10 +3,10 @@ package grpcresolver
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
-	"time"
 
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/endpointsharding"
@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 
-	"github.com/musterhq/muster/internal/client/outcome"
 	"github.com/musterhq/muster/internal/client/telemetry"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
@@ -63,9 +62,12 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		Connecting: p.connecting.ids, Seed: o.seed,
 	}
 	call, err := p.acquireInTime(info.Ctx, &query)
-	if err != nil && o.tried.Len() > 0 { // No other instance accepts the call.
+	if noneLeft := err != nil && o.tried.Len() > 0; noneLeft && o.limited.claimRound() {
 		o.tried.Reset()
 		call, err = p.acquireInTime(info.Ctx, &query)
+	}
+	if err != nil && o.limited.isRetrying() { // A status ends the call even if it would wait.
+		return balancer.PickResult{}, fmt.Errorf("%w: %w", status.Error(codes.Unavailable, "not retried"), err)
 	}
 	if err != nil {
 		return balancer.PickResult{}, p.reject(err)
@@ -80,16 +82,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		call.Done(lb.Outcome{Result: lb.Neutral})
 		return balancer.PickResult{}, p.reject(err)
 	}
-	if o.tried != nil {
-		o.tried.Add(call.Instance().ID)
-	}
-	if o.instance != nil {
-		*o.instance = *call.Instance()
-	}
-	headers, endSpan := o.trace.startTry(info, call.Instance())
-	result.Metadata = headers
-	result.Done = p.doneFunc(info.Ctx, call, query.Stream, endSpan, result.Done)
-	return result, nil
+	return p.resolver.startTry(info, call, query.Stream, result), nil
 }
 
 // reject returns the error for gRPC if no instance accepts a call.
@@ -101,60 +94,6 @@ func (p *picker) reject(err error) error {
 		return balancer.ErrNoSubConnAvailable // The call waits for the next picker.
 	}
 	return err
-}
-
-// errNotSent ends a try for which gRPC has no error, because it picks again.
-var errNotSent = status.Error(codes.Unavailable, "the connection closed before the call was sent")
-
-// doneFunc returns the function with which gRPC ends a call.
-// connDone is that of the connection's picker, and can be nil.
-func (p *picker) doneFunc(
-	ctx context.Context, call lb.Call, stream bool, endSpan func(error), connDone func(balancer.DoneInfo),
-) func(balancer.DoneInfo) {
-	start := time.Now()
-	report := callOptionsOf(ctx).report
-	begun := traffic.Try{
-		Instance: call.Instance(),
-		Retry:    report.hasSent(),
-		Policy:   call.Policy(),
-		Pinned:   call.Pinned(),
-		Keyed:    call.Keyed(),
-	}
-	var stall *traffic.StallTimer
-	if !stream { // gRPC does not tell a balancer when the headers arrive, so the timer runs until the end.
-		stall = p.resolver.options.counter.StartStallTimer(p.resolver.service, begun)
-	}
-	return func(info balancer.DoneInfo) {
-		stall.Stop()
-		if info.Err == nil && !info.BytesSent {
-			info.Err = errNotSent
-		}
-		endSpan(info.Err)
-		deadline, _ := ctx.Deadline()
-		o := judge(&info, start, deadline, stream)
-		if o.Cause == outcome.Unavailable && info.BytesReceived { // The server itself says so.
-			call.ResponseStarted(o.ForBalancer())
-			call.Done(lb.Outcome{Result: lb.Neutral})
-			if call.LastResort() {
-				forbidRetry(ctx, info.Err)
-			}
-		} else {
-			call.Done(o.ForBalancer())
-		}
-		if reported := o.ForReport(); reported.Result != "" {
-			try := begun
-			try.Outcome = reported
-			try.Latency = time.Since(start)
-			if stream {
-				try.Latency = traffic.NotMeasured
-			}
-			stall.Adjust(&try)
-			p.resolver.record(report, try)
-		}
-		if connDone != nil {
-			connDone(info)
-		}
-	}
 }
 
 // forbidRetry makes the next pick of a call fail with err, which must be a status. gRPC decides
@@ -186,27 +125,31 @@ func isStream(info balancer.PickInfo) bool {
 	return ok && (m.IsStreamingClient() || m.IsStreamingServer())
 }
 
-// reportingPicker records the calls for which no instance can be called, and adds the error of an
-// outdated cache. It also ends the calls that must not be retried.
+// reportingPicker sees every pick, whatever the state of the connections. It records the picks and
+// the calls for which no instance can be called, and adds the error of an outdated cache. It also
+// gives calls their limits, and ends those that must not be retried.
 type reportingPicker struct {
 	balancer.Picker
 	*serviceResolver
 	metrics *telemetry.BalancerMetrics
+	policy  *registry.Policy // can be nil
 }
 
 func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if err := finalErrorOf(info.Ctx); err != nil {
 		return balancer.PickResult{}, err
 	}
-	callOptionsOf(info.Ctx).trace.useTracer(info.Ctx, p.tracer)
+	o := callOptionsOf(info.Ctx)
+	o.trace.useTracer(info.Ctx, p.tracer)
+	o.limited.configure(info, p)
 	picked, err := p.Picker.Pick(info)
 	if err == nil {
 		p.metrics.Picked(info.Ctx, p.service, nil)
 		return picked, nil
 	}
-	report, waits := callOptionsOf(info.Ctx).report, errors.Is(err, balancer.ErrNoSubConnAvailable)
-	if !waits || report != nil { // Only the interceptor learns whether a call has waited in vain.
-		p.record(report, traffic.NoInstance())
+	waits := errors.Is(err, balancer.ErrNoSubConnAvailable)
+	if !waits || o.report != nil { // Only the interceptor learns whether a call has waited in vain.
+		p.record(o.report, traffic.NoInstance())
 	}
 	if !waits {
 		p.metrics.Picked(info.Ctx, p.service, err)

@@ -25,6 +25,7 @@ import (
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/client/deadpeer"
 	"github.com/musterhq/muster/internal/client/mesh/hostname"
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/lb/expired"
 	"github.com/musterhq/muster/internal/lb/traffic"
@@ -98,7 +99,7 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 		grpc.WithResolvers(b),
 		// The default config selects the balancer even with grpc.WithDisableServiceConfig.
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":` + balancerConfig + `}`),
-		grpc.WithChainUnaryInterceptor(UnaryInterceptor, b.explainDeadline),
+		grpc.WithChainUnaryInterceptor(b.explainDeadline, UnaryInterceptor),
 		grpc.WithChainStreamInterceptor(StreamInterceptor),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 15 * time.Second}),
 	}, nil
@@ -188,6 +189,7 @@ func (b *builder) Build(
 	}
 	r := &serviceResolver{builder: b, service: service, tag: tag, cc: cc, config: config}
 	r.tracer = newClientTracer(service)
+	r.budget = retry.NewBudget(0, 0)
 	r.watchdog = deadpeer.New(b.source.Logger())
 	r.keeper = expired.Keeper{Service: service, Filter: b.filter, Logger: b.source.Logger()}
 	r.stop = concurrent.Start(context.Background(), r.run, r.followIdentity)
@@ -220,6 +222,7 @@ type serviceResolver struct {
 	cc      resolver.ClientConn
 	config  *serviceconfig.ParseResult
 	tracer  *clientTracer
+	budget  *retry.Budget
 	stop    func()
 
 	watchdog *deadpeer.Watchdog

@@ -16,6 +16,7 @@ import (
 	"github.com/musterhq/muster/internal/client/mesh/pool"
 	"github.com/musterhq/muster/internal/client/mesh/proxied"
 	"github.com/musterhq/muster/internal/client/outcome"
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -40,11 +41,8 @@ type call struct {
 	start     time.Time
 
 	// See [call.configure].
-	idempotent bool          // whether the request may be sent more than once
-	timeout    time.Duration // of the policy, from the start of the call; 0 for none
-	tryTimeout time.Duration
-	maxRetries int
-	hedging    *Hedging // can be nil
+	limits  retry.Limits // with the timeout counted from start
+	hedging *Hedging     // can be nil
 
 	tried      lb.Tried     // the instances of this round
 	lastRound  bool         // whether the call ends when it has tried all instances
@@ -101,7 +99,7 @@ func (c *call) removeUntrustedPin(policy *registry.Policy) {
 
 // run tries until a response is good enough or no more retries are allowed.
 func (c *call) run() (*http.Response, error) {
-	c.service.budget.addCall()
+	c.service.budget.AddCall()
 	best, err := c.tryNextInstance()
 	if err != nil {
 		c.reportWithoutTry(err)
@@ -178,13 +176,10 @@ func (c *call) startParallelTry() (*try, bool) {
 
 // claimRetry decides whether another try follows, and counts it if so.
 func (c *call) claimRetry(last *try) bool {
-	responded := last.response != nil
 	switch {
-	case last.hasFinalResponse():
+	case last.isFinal():
 		return false
-	case last.outcome.Cause == outcome.InvalidRequest:
-		return false
-	case c.maxRetries == 0, c.isOver():
+	case c.limits.Retries == 0, c.isOver():
 		return false
 	case !last.sent && last.outcome.IsIdentityFailure():
 		c.lastRound = true
@@ -195,9 +190,7 @@ func (c *call) claimRetry(last *try) bool {
 		c.retries.Add(1)
 		c.needsNewConn = true
 		return true
-	case last.picked.LastResort():
-		return false
-	case !c.idempotent, c.retriesLeft() <= 0:
+	case !c.limits.AllowRetry(int(c.retries.Load()), last.picked.LastResort()):
 		return false
 	case !c.body.reclaim():
 		return false
@@ -207,17 +200,20 @@ func (c *call) claimRetry(last *try) bool {
 	}
 	c.retries.Add(1)
 	c.needsBaseline = c.needsBaseline || last.isCanaryError()
-	if responded && last.response.Header.Get("Retry-After") != "" {
+	hasRetryAfter := last.response != nil && last.response.Header.Get("Retry-After") != ""
+	if hasRetryAfter || last.outcome.Cause == outcome.RetryLater {
 		c.lastRound = true // Only other instances may be called immediately.
 	}
 	return true
 }
 
-// hasFinalResponse reports whether the try has a response that another instance would not improve
-// on.
-func (t *try) hasFinalResponse() bool {
-	return t.response != nil && !t.outcome.IsUnavailable() && !t.isCanaryError()
+// isFinal reports whether another instance would not improve on the try.
+func (t *try) isFinal() bool {
+	return retry.IsFinal(t.outcome, t.response != nil) && !t.isCanaryError()
 }
+
+// hasFinalResponse reports whether the try is final and has a response.
+func (t *try) hasFinalResponse() bool { return t.response != nil && t.isFinal() }
 
 // isCanaryError reports whether the canary of a rollout has responded to a GET or HEAD with status
 // 500. That status is usually not retried, because all instances run the same code. But the
@@ -230,7 +226,7 @@ func (t *try) isCanaryError() bool {
 // cancelRetry is called if a retry was allowed, but has found no instance.
 func (c *call) cancelRetry(last *try, err error) {
 	if last.sent && !last.resendAsRetry {
-		c.service.budget.refund()
+		c.service.budget.Refund()
 	}
 	if errors.Is(err, breaker.ErrOpen) {
 		c.notRetried = err
@@ -251,7 +247,7 @@ func (c *call) claimResend(t *try, failure outcome.Outcome) bool {
 
 	case failure.Cause == outcome.StreamRefused:
 		// The instance may be shutting down, so the first try leaves the request to another one.
-		retryFollows := t.number == 0 && c.maxRetries > 0
+		retryFollows := t.number == 0 && c.limits.Retries > 0
 		if retryFollows || t.resends >= maxResends {
 			return false
 		}
@@ -273,7 +269,7 @@ func (c *call) claimResend(t *try, failure outcome.Outcome) bool {
 		}
 		t.resends++
 		// The instance may have got the request, so this counts as a retry. One is always allowed.
-		return c.retries.Add(1) <= int64(max(1, c.maxRetries))
+		return c.retries.Add(1) <= int64(max(1, c.limits.Retries))
 
 	default:
 		return false
@@ -282,7 +278,7 @@ func (c *call) claimResend(t *try, failure outcome.Outcome) bool {
 
 // canResend reports whether the request is sent again if an idle connection turns out to be closed.
 func (c *call) canResend() bool {
-	isAllowed := c.maxRetries > 0 || c.isRead()
+	isAllowed := c.limits.Retries > 0 || c.isRead()
 	return isAllowed && c.isRepeatable()
 }
 
@@ -291,12 +287,12 @@ func (c *call) isRead() bool {
 }
 
 // isRepeatable reports whether the request can be sent again after an instance has received it.
-func (c *call) isRepeatable() bool { return c.idempotent && c.body.repeatable() }
+func (c *call) isRepeatable() bool { return c.limits.Idempotent && c.body.repeatable() }
 
-func (c *call) retriesLeft() int { return c.maxRetries - int(c.retries.Load()) }
+func (c *call) retriesLeft() int { return c.limits.Retries - int(c.retries.Load()) }
 
 func (c *call) spendBudget() bool {
-	ok := c.service.budget.spend()
+	ok := c.service.budget.Spend()
 	if !ok {
 		c.transport.telemetry.BudgetExhausted(c.ctx, c.service.name)
 	}

@@ -155,14 +155,14 @@ func (g *hedgeGroup) addHedge() <-chan time.Time {
 	}
 	t, ok := c.startParallelTry()
 	if !ok {
-		c.service.budget.refund()
+		c.service.budget.Refund()
 		return nil
 	}
 	if !g.forSlow {
 		g.hedges++
-	} else if c.retries.Add(1) > int64(c.maxRetries) { // A resend has taken it just now.
+	} else if c.retries.Add(1) > int64(c.limits.Retries) { // A resend has taken it just now.
 		t.discard()
-		c.service.budget.refund()
+		c.service.budget.Refund()
 		return nil
 	}
 	return g.launch(t)

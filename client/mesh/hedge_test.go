@@ -158,7 +158,7 @@ func TestHedgeNeedsAnotherInstance(t *testing.T) {
 		if n.Load() != 1 {
 			t.Errorf("%d tries, want 1", n.Load())
 		}
-		if !tr.service("payments").budget.spend() {
+		if !tr.service("payments").budget.Spend() {
 			t.Error("the budget was not refunded")
 		}
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/client/outcome"
+	"github.com/musterhq/muster/internal/client/retry"
 )
 
 // This file adds to package outcome what only the try knows: who has interrupted it.
@@ -44,7 +45,7 @@ func (t *try) causeOfInterruption(err error) outcome.Cause {
 	switch {
 	case errors.Is(err, errLostRace):
 		return outcome.Lost
-	case errors.Is(err, errTryTimeout):
+	case errors.Is(err, retry.ErrTryTimeout):
 		return outcome.Timeout
 	case canceled && t.hasCallerTimedOut():
 		return outcome.CallerTimeout

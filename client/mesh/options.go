@@ -110,6 +110,17 @@ func WithTryTimeout(d time.Duration) Option { return func(o *options) { o.tryTim
 // chain of services.
 func WithRetries(n int) Option { return func(o *options) { o.retries = new(max(0, n)) } }
 
+// Budget is a retry budget. It limits retries and hedged requests so that they do not overload a
+// service that is already struggling.
+//
+// The budget is measured over a 10-second window. By default, it allows one retry for every five
+// calls, plus one retry per second. For example, a window with 100 calls allows 20 + 10 = 30
+// retries.
+type Budget struct {
+	Share float64 // allowed ratio of retries to calls; defaults to 0.2, and a negative value means 0
+	Floor float64 // additional retries allowed per second; defaults to 1, and a negative value means 0
+}
+
 // WithBudget sets the retry budget, which limits the retries and hedged requests to each service.
 func WithBudget(b Budget) Option { return func(o *options) { o.budget = b } }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/client/outcome"
+	"github.com/musterhq/muster/internal/client/retry"
 )
 
 // A try is slow if it has used half of the time until the deadline of its call, or has reached one
@@ -46,7 +47,7 @@ func (c *contender) isSlow() bool { return !time.Now().Before(c.slowAt) }
 // loseTo cancels a try. That counts against its instance only if it is slow and the winner is not.
 func (c *contender) loseTo(winner *contender) {
 	if c.isSlow() && !winner.isSlow() {
-		c.cancel(errTryTimeout)
+		c.cancel(retry.ErrTryTimeout)
 	} else {
 		c.cancel(errLostRace)
 	}
@@ -114,7 +115,7 @@ func (c *call) planConnecting(t *try) {
 	slow := c.slowAfter(now, slowConnection)
 	t.slowAt = now.Add(slow)
 	t.slowThreshold = never
-	if c.maxRetries > 0 {
+	if c.limits.Retries > 0 {
 		t.slowThreshold = slow
 	}
 	if c.hedging != nil && c.canHedge() {

@@ -15,6 +15,7 @@ import (
 	"github.com/musterhq/muster/internal/client/deadpeer"
 	"github.com/musterhq/muster/internal/client/mesh/hostname"
 	"github.com/musterhq/muster/internal/client/outcome"
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
@@ -249,7 +250,7 @@ func (t *dialTry) judge(err error) outcome.Outcome {
 	case !wasInterrupted, o.IsIdentityFailure():
 	case errors.Is(interruption, errLostRace):
 		o.Cause = outcome.Lost
-	case errors.Is(interruption, errTryTimeout), time.Since(t.start) >= lb.MinResponseWait:
+	case errors.Is(interruption, retry.ErrTryTimeout), time.Since(t.start) >= lb.MinResponseWait:
 		o.Cause = outcome.Timeout
 	case errors.Is(t.ctx.Err(), context.Canceled):
 		o.Cause = outcome.Canceled

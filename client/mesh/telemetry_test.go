@@ -29,6 +29,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace/tracetest"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/lb"
 )
 
@@ -269,7 +270,7 @@ func TestErrorType(t *testing.T) {
 	}
 	checkAttributes(t, &spans.GetSpans()[0], map[attribute.Key]string{"error.type": "connection_refused"})
 	for want, err := range map[string]error{
-		"canceled": &url.Error{Err: fmt.Errorf("%w", context.Canceled)}, "timeout": errTryTimeout,
+		"canceled": &url.Error{Err: fmt.Errorf("%w", context.Canceled)}, "timeout": retry.ErrTryTimeout,
 		"*errors.errorString": errors.New("anything"),
 	} {
 		if got := errorType(0, err); got != want {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/client/deadpeer"
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/internal/escape"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
@@ -81,7 +82,7 @@ type Transport struct {
 type service struct {
 	name     string
 	balancer *lb.Service
-	budget   *retryBudget
+	budget   *retry.Budget
 }
 
 // NewTransport is like [New], but panics if an option is invalid.
@@ -208,7 +209,8 @@ func (t *Transport) service(name string) *service {
 	if s, ok := t.services.Load(name); ok {
 		return s.(*service)
 	}
-	s := &service{name: name, balancer: t.balancer.Service(name), budget: newRetryBudget(t.options.budget)}
+	budget := retry.NewBudget(t.options.budget.Share, t.options.budget.Floor)
+	s := &service{name: name, balancer: t.balancer.Service(name), budget: budget}
 	actual, _ := t.services.LoadOrStore(name, s)
 	return actual.(*service)
 }

@@ -71,7 +71,7 @@ func (c *call) startTry() (*try, error) {
 	t.pool = t.instance.poolFor(pool.TargetOf(c.req))
 	t.ctx, t.cancel = context.WithCancelCause(c.transport.telemetry.startTry(c.ctx, t))
 	t.timer.stall = c.transport.counter.StartStallTimer(c.service.name, t.forReport())
-	t.timer.start(c.tryTimeout, c.policyDeadline(), t.cancel)
+	t.timer.start(c.limits.TryTimeout, c.policyDeadline(), t.cancel)
 	if hooks := httptrace.ContextClientTrace(c.ctx); hooks != nil && hooks.GetConn != nil {
 		hooks.GetConn(t.instance.address) // for the application, as http.Transport does
 	}

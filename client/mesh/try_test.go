@@ -520,7 +520,7 @@ func TestTLSServerName(t *testing.T) {
 func TestResendOfAnUnwrittenRequestIsNoRetry(t *testing.T) {
 	s := newTestService(t)
 	s.serve(func(http.ResponseWriter, *http.Request) {})
-	tr := s.transport()
+	tr := s.transport(WithBudget(Budget{Share: -1, Floor: 0.1}))
 	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
 		if info.Reused {
 			_ = info.Conn.Close()
@@ -534,8 +534,7 @@ func TestResendOfAnUnwrittenRequestIsNoRetry(t *testing.T) {
 		}
 		response.Body.Close()
 	}
-	budget := tr.service("payments").budget
-	if spent := budget.retries.Sum(time.Since(budget.start)); spent != 0 {
-		t.Errorf("the calls have spent %d retries, want none", spent)
+	if !tr.service("payments").budget.Spend() {
+		t.Error("the calls have spent the only retry")
 	}
 }

@@ -2,15 +2,12 @@ package mesh
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/internal/lb/traffic"
 )
-
-// errTryTimeout ends a try that has waited too long.
-var errTryTimeout = fmt.Errorf("per-try timeout expired: %w", context.DeadlineExceeded)
 
 // tryTimer limits the time until a try has its response headers. A deadline of the context would
 // also end the response body. It is safe for concurrent use after start.
@@ -28,7 +25,7 @@ type tryTimer struct {
 func (t *tryTimer) start(limit time.Duration, deadline time.Time, cancel context.CancelCauseFunc) {
 	t.limit = limit
 	if limit > 0 {
-		t.progress = time.AfterFunc(limit, func() { t.expire(errTryTimeout, cancel) })
+		t.progress = time.AfterFunc(limit, func() { t.expire(retry.ErrTryTimeout, cancel) })
 	}
 	if !deadline.IsZero() {
 		t.deadline = time.AfterFunc(time.Until(deadline), func() { t.expire(ErrPolicyTimeout, cancel) })

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/musterhq/muster/internal/client/retry"
 )
 
 // TestBodyMayTakeLongerThanTryTimeout: failsafe-go canceled the context of a try before its body was read (issues #65
@@ -89,8 +91,8 @@ func TestUploads(t *testing.T) {
 	inVirtualTime(t, "instance does not read", func(t *testing.T, s *testService, p *protocol) {
 		c := s.client(WithBase(s.serveInMemory(p, new(counter).respondAfter(time.Minute))),
 			WithTryTimeout(15*time.Second))
-		if _, err := post(t, c, bytes.NewReader(large)); !errors.Is(err, errTryTimeout) {
-			t.Errorf("got %v, want %v", err, errTryTimeout)
+		if _, err := post(t, c, bytes.NewReader(large)); !errors.Is(err, retry.ErrTryTimeout) {
+			t.Errorf("got %v, want %v", err, retry.ErrTryTimeout)
 		}
 	})
 }

@@ -93,5 +93,11 @@ func IsIdempotent(r *http.Request) bool {
 	case "", http.MethodGet, http.MethodHead, http.MethodOptions, http.MethodTrace, http.MethodPut, http.MethodDelete:
 		return true
 	}
-	return len(r.Header["Idempotency-Key"]) > 0 || len(r.Header["X-Idempotency-Key"]) > 0
+	return HasIdempotencyKey(r.Header.Values)
+}
+
+// HasIdempotencyKey reports whether a request has an idempotency key. header returns the values of
+// one of its headers.
+func HasIdempotencyKey(header func(name string) []string) bool {
+	return len(header("Idempotency-Key")) > 0 || len(header("X-Idempotency-Key")) > 0
 }
