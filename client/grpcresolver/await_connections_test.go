@@ -268,6 +268,26 @@ func TestCallsDoNotWaitIfAnotherInstanceIsAsGood(t *testing.T) {
 	}
 }
 
+func TestCallsDoNotWaitToProbeABreaker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newZonedService(t, "a", "b", "c")
+		noEjection := lb.WithEjection(lb.Ejection{ConsecutiveFailures: -1})
+		client := s.dial(grpcresolver.WithStrategy("round-robin"), grpcresolver.WithBalancer(noEjection))
+		s.server("a").handle(fail(codes.Unavailable))
+		waitForServers(t, client, s.server("b"), s.server("c"))
+		callMany(t, client, 1, 100)
+		time.Sleep(50 * time.Second) // The breaker is half-open now.
+		s.delay("a", time.Hour)
+		s.server("a").Stop()
+		synctest.Wait()
+		for range 50 {
+			if _, took := s.served(t.Context(), client); took > 0 {
+				t.Fatalf("a call took %v", took)
+			}
+		}
+	})
+}
+
 func TestWaitingCallKeepsItsVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newZonedService(t, "canary")

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"maps"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel"
@@ -46,7 +45,8 @@ func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions)
 const (
 	// batchDelay is how long a new connection may wait for others before gRPC gets a new picker.
 	// Creating a picker takes time in proportion to the number of instances, so one for each of a
-	// thousand new connections would use much CPU time.
+	// thousand new connections would use much CPU time. It is also the interval at which calls that
+	// wait for a connection pick again.
 	batchDelay = 10 * time.Millisecond
 
 	// smallService is the number of ready connections up to which each change is published
@@ -61,7 +61,6 @@ type clientBalancer struct {
 	balancer.ClientConn // for the balancers of the connections, except for UpdateState and NewSubConn
 	balancer.Balancer   // of the connections
 	options             balancer.BuildOptions
-	updatePending       atomic.Bool // whether a delayed publish is scheduled
 
 	mu           sync.Mutex // guards the fields below
 	closed       bool
@@ -75,6 +74,7 @@ type clientBalancer struct {
 	connecting   connecting
 	resolving    bool // during UpdateClientConnState
 	state        connState
+	publishIsDue bool // whether a delayed publish is scheduled
 	publishedAt  time.Time
 	publishedLen int // ready connections in the last picker
 }
@@ -198,14 +198,16 @@ func (b *clientBalancer) publish() {
 }
 
 // publishSoon publishes the state again after [batchDelay], unless that is already scheduled.
+// The caller must hold b.mu.
 func (b *clientBalancer) publishSoon() {
-	if !b.updatePending.CompareAndSwap(false, true) {
+	if b.publishIsDue {
 		return
 	}
+	b.publishIsDue = true
 	time.AfterFunc(batchDelay, func() {
-		b.updatePending.Store(false)
 		b.mu.Lock()
 		defer b.mu.Unlock()
+		b.publishIsDue = false
 		if !b.closed {
 			b.publish()
 		}

@@ -11,12 +11,6 @@ import (
 	"github.com/musterhq/muster/internal/client/retry"
 )
 
-// The errors of a call that has reached a timeout of the policy.
-var (
-	errPolicyTimeout = status.Error(codes.DeadlineExceeded, retry.ErrPolicyTimeout.Error())
-	errTryTimeout    = status.Error(codes.DeadlineExceeded, retry.ErrTryTimeout.Error())
-)
-
 // callTimer ends an invocation at the timeouts of the policy. A deadline of the context can't do
 // that, because gRPC has the context before the timeouts are known. It is safe for concurrent use.
 // The methods that tries use accept a nil timer, which never expires.
@@ -74,23 +68,23 @@ func (t *callTimer) isCallOver() bool {
 	return hasPassed(t.callEnd)
 }
 
-// explain returns the error of the timeout that has caused err, or else err. It goes by the clock,
-// because the server knows the deadline too, and may report it first.
-func (t *callTimer) explain(err error) error {
+// timeoutBehind returns the timeout from package retry that has caused err, or nil. It goes by the
+// clock, because the server knows the deadline too, and may report it first.
+func (t *callTimer) timeoutBehind(err error) error {
 	code := status.Code(err)
 	isInterruption := code == codes.Canceled || code == codes.DeadlineExceeded
 	if t == nil || !isInterruption {
-		return err
+		return nil
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case hasPassed(t.callEnd):
-		return errPolicyTimeout
+		return retry.ErrPolicyTimeout
 	case hasPassed(t.tryEnd):
-		return errTryTimeout
+		return retry.ErrTryTimeout
 	default:
-		return err
+		return nil
 	}
 }
 

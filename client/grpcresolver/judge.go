@@ -1,7 +1,6 @@
 package grpcresolver
 
 import (
-	"errors"
 	"strconv"
 	"time"
 
@@ -16,7 +15,7 @@ import (
 // pushbackTrailer holds the time after which a server that is overloaded accepts a retry.
 const pushbackTrailer = "grpc-retry-pushback-ms"
 
-// judge returns the outcome of a try. The deadline is that of the caller or the policy, or zero.
+// judge returns the outcome of a try. The deadline is that of the caller, or zero.
 func judge(info *balancer.DoneInfo, start, deadline time.Time, isStream bool) outcome.Outcome {
 	isLongStream := isStream && time.Since(start) >= lb.MinResponseWait
 	code := status.Code(info.Err)
@@ -31,10 +30,8 @@ func judge(info *balancer.DoneInfo, start, deadline time.Time, isStream bool) ou
 		o = outcome.Outcome{Cause: outcome.Success}
 	case code == codes.Canceled, expired && isLongStream:
 		o.Cause = outcome.Canceled
-	case errors.Is(info.Err, errTryTimeout):
-		o = outcome.Outcome{Cause: outcome.Timeout, Err: info.Err}
 	case expired:
-		o = outcome.Outcome{Cause: outcome.Deadline, Err: info.Err}
+		o.Cause = outcome.Deadline
 	case code == codes.ResourceExhausted && !info.BytesReceived: // The request is too large for the client.
 		o.Cause = outcome.InvalidRequest
 	case o.Cause == outcome.Unavailable && isLongStream: // The restart of a server must open no breaker.

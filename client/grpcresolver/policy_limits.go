@@ -26,7 +26,7 @@ type limitedCall struct {
 	conn *grpc.ClientConn
 
 	mu        sync.Mutex
-	service   *reportingPicker // nil until the first pick
+	picker    *reportingPicker // of the first pick; nil until then
 	limits    retry.Limits
 	timer     *callTimer
 	tries     int      // that were sent
@@ -48,7 +48,7 @@ func (c *limitedCall) run(ctx context.Context, invoke func(context.Context) erro
 	for err != nil && c.claimRetry(ctx) {
 		sent, retryErr := c.invokeOnce(ctx, invoke)
 		if !sent {
-			c.service.budget.Refund()
+			c.picker.budget.Refund()
 		}
 		if foundNoInstance := !sent && status.Code(retryErr) == codes.Unavailable; foundNoInstance {
 			break // The earlier error says more.
@@ -63,7 +63,10 @@ func (c *limitedCall) invokeOnce(ctx context.Context, invoke func(context.Contex
 	defer cancel()
 	c.timer.begin(cancel)
 	defer c.timer.stop()
-	err = c.timer.explain(invoke(timedContext{ctx, c.timer}))
+	err = invoke(timedContext{ctx, c.timer})
+	if timeout := c.timer.timeoutBehind(err); timeout != nil {
+		err = status.FromContextError(timeout).Err()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.last != nil, err
@@ -79,12 +82,12 @@ func (c *limitedCall) claimRetry(ctx context.Context) bool {
 		return false
 	case retry.IsFinal(last.outcome, last.responded):
 		return false
-	case ctx.Err() != nil, last.outcome.Cause == outcome.Deadline, c.timer.isCallOver():
+	case ctx.Err() != nil, last.outcome.Cause == outcome.Deadline, c.timer.isCallOver(): // The time is over.
 		return false
 	case !c.limits.AllowRetry(c.tries-1, last.lastResort):
 		return false
-	case !c.service.budget.Spend():
-		c.service.metrics.BudgetExhausted(ctx, c.service.service)
+	case !c.picker.budget.Spend():
+		c.picker.metrics.BudgetExhausted(ctx, c.picker.service)
 		return false
 	}
 	if last.outcome.Cause == outcome.RetryLater {
@@ -102,10 +105,10 @@ func (c *limitedCall) configure(info balancer.PickInfo, p *reportingPicker) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.service != nil {
+	if c.picker != nil {
 		return
 	}
-	c.service = p
+	c.picker = p
 	if own := c.conn.GetMethodConfig(info.FullMethodName); own.Timeout != nil || own.RetryPolicy != nil {
 		return
 	}

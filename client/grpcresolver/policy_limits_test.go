@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/client/grpcresolver"
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/internal/testutil/traffictest"
 	"github.com/musterhq/muster/lb"
@@ -149,6 +150,10 @@ func TestPolicyLimitsTheFirstCall(t *testing.T) {
 		"pushback": {policy: policy{Routes: idempotent}, script: script{pushBack, succeed}, tries: 2},
 		"final response": {
 			policy: policy{Routes: idempotent}, script: script{fail(codes.Internal)}, code: codes.Internal, tries: 1,
+		},
+		"try timeout of the server's own call": {
+			policy: policy{Routes: idempotent, TryTimeout: second}, code: codes.DeadlineExceeded, tries: 1,
+			script: script{func(context.Context) error { return retry.ErrTryTimeout }},
 		},
 		"timeout": {
 			policy: policy{Routes: idempotent, Timeout: second}, script: script{slow},

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/internal/client/outcome"
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
 )
@@ -66,26 +67,40 @@ func (t *try) end(info balancer.DoneInfo) {
 		t.connDone(info)
 	}
 	call := callOptionsOf(t.ctx)
-	if info.Err == nil && !info.BytesSent {
-		info.Err = errNotSent
-	}
-	info.Err = call.timer.explain(info.Err)
-	deadline, _ := t.ctx.Deadline()
-	o := judge(&info, t.start, deadline, t.stream)
-	timedOut := errors.Is(info.Err, errTryTimeout)
+	o := t.judge(&info, call.timer)
+	timedOut := o.Cause == outcome.Timeout
 	if !timedOut {
 		call.timer.endTry()
 	}
 	if info.BytesSent {
-		call.limited.recordTry(sentTry{o, info.BytesReceived && !timedOut, t.picked.LastResort()})
+		responded := info.BytesReceived && !timedOut
+		call.limited.recordTry(sentTry{outcome: o, responded: responded, lastResort: t.picked.LastResort()})
 	}
 	t.endSpan(info.Err)
 	t.informBalancer(o, &info)
 	t.report(o, call.report)
 }
 
+// judge returns the outcome of the try. It corrects info.Err where gRPC does not know the cause.
+func (t *try) judge(info *balancer.DoneInfo, timer *callTimer) outcome.Outcome {
+	if info.Err == nil && !info.BytesSent {
+		info.Err = errNotSent
+	}
+	timeout := timer.timeoutBehind(info.Err)
+	if timeout == nil || !info.BytesSent {
+		deadline, _ := t.ctx.Deadline()
+		return judge(info, t.start, deadline, t.stream)
+	}
+	info.Err = status.FromContextError(timeout).Err()
+	if errors.Is(timeout, retry.ErrTryTimeout) {
+		return outcome.Outcome{Cause: outcome.Timeout, Err: timeout}
+	}
+	return outcome.Outcome{Cause: outcome.Deadline, Err: timeout}
+}
+
 func (t *try) informBalancer(o outcome.Outcome, info *balancer.DoneInfo) {
-	if serverSaysUnavailable := o.Cause == outcome.Unavailable && info.BytesReceived; !serverSaysUnavailable {
+	serverSaysUnavailable := o.Cause == outcome.Unavailable && info.BytesReceived
+	if !serverSaysUnavailable {
 		t.picked.Done(o.ForBalancer())
 		return
 	}

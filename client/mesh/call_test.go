@@ -288,6 +288,16 @@ func TestBudgetLimitsRetries(t *testing.T) {
 	}
 }
 
+func TestPushbackOfGRPCIsNotRetriedOnTheSameInstance(t *testing.T) {
+	s := newTestService(t)
+	var n counter
+	s.serve(n.respond(200, "Grpc-Status", "14", "Grpc-Retry-Pushback-Ms", "500"))
+	get(t, s.client(), 200, "200 ")
+	if n.Load() != 1 {
+		t.Errorf("the call made %d tries, want 1", n.Load())
+	}
+}
+
 func TestRetryWithoutAnInstanceNeedsNoBudget(t *testing.T) {
 	s := newTestService(t)
 	s.serve(new(counter).respond(503, "Retry-After", "1"))
