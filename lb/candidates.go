@@ -80,7 +80,8 @@ func (p *pool) pick(q *Query, now time.Duration) *endpoint {
 	if p.picker == nil {
 		return nil
 	}
-	// The endpoints of a pool have the same version and distance, so only a key is a reason to wait.
+	// The endpoints of a pool have the same version and distance, so only a key is a reason to
+	// wait.
 	if len(q.Connecting) > 0 && p.endpoints[0].service.affinityKey(q) == "" {
 		if e := p.pick(new(q.WithoutConnecting()), now); e != nil {
 			return e

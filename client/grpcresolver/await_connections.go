@@ -87,8 +87,8 @@ func (p *picker) acquireInTime(ctx context.Context, query *lb.Query) (lb.Call, e
 	return other, nil
 }
 
-// isWorthWaiting reports whether a call stays with an instance until the next picker. It does not if
-// connecting has then taken longer than the call has left, so a call waits for at most half its
+// isWorthWaiting reports whether a call stays with an instance until the next picker. It does not
+// if connecting has then taken longer than the call has left, so a call waits for at most half its
 // time.
 func (c connecting) isWorthWaiting(ctx context.Context, id string) bool {
 	if !c.ids[id] {

@@ -292,7 +292,8 @@ func TestWaitingCallKeepsItsVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newZonedService(t, "canary")
 		s.add("stable", 900*time.Millisecond)
-		if err := s.registry.SetPolicy(registry.Policy{Service: "payments", Split: registry.Split{"c": 5}}); err != nil {
+		policy := registry.Policy{Service: "payments", Split: registry.Split{"c": 5}}
+		if err := s.registry.SetPolicy(policy); err != nil {
 			t.Fatal(err)
 		}
 		failed := callMany(t, s.dial(), 100, 100)

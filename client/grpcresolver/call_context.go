@@ -67,14 +67,14 @@ func WithStream(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.stream = true })
 }
 
-// Retryable returns a copy of ctx that marks unary calls as safe to send more than once, even if the
-// service's policy does not declare them idempotent.
+// Retryable returns a copy of ctx that marks unary calls as safe to send more than once, even if
+// the service's policy does not declare them idempotent.
 func Retryable(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.idempotent = true })
 }
 
-// NoRetry returns a copy of ctx that disables the retries of the service's policy. It does not affect
-// a retryPolicy in the gRPC service config, and gRPC still repeats a call that no server has
+// NoRetry returns a copy of ctx that disables the retries of the service's policy. It does not
+// affect a retryPolicy in the gRPC service config, and gRPC still repeats a call that no server has
 // processed.
 func NoRetry(ctx context.Context) context.Context {
 	return withCallOption(ctx, func(o *callOptions) { o.noRetry = true })

@@ -1,13 +1,18 @@
 // Package grpcresolver connects gRPC clients to services by name. For example, the target
-// muster:///payments resolves to the payments service. Any port in the target is ignored, because
-// the registry supplies the port of each instance.
+// muster:///payments resolves to the payments service, and so does
+// muster:///payments.service.muster. The target muster:///v2.payments.service.muster resolves to
+// its instances with the tag v2. Any port in the target is ignored, because the registry supplies
+// the port of each instance.
 //
 // The package provides a gRPC resolver and a balancer. The resolver watches a service through an
 // [lb.Source], such as a client.Client, and passes the healthy instances to gRPC. gRPC maintains
 // one connection to each instance. For every call, the balancer picks a ready connection using a
 // strategy from package lb.
 //
-// While an instance is reconnecting, the balancer treats it as unhealthy but keeps its statistics.
+// While an instance is reconnecting, the balancer avoids it but keeps its statistics.
+//
+// With [DialOptions] on the client and [ServerOption] on the server, calls are traced with the
+// global OpenTelemetry providers. The balancer records the same metrics as that of package mesh.
 //
 // # Guarantees
 //
@@ -19,6 +24,10 @@
 //   - If the leases of most instances expire at once, the resolver assumes that heartbeats are
 //     being lost. Each expired instance is kept in rotation unless a connection to it has failed
 //     since about its last heartbeat.
-//
-// Retries are configured in the gRPC service config; see [WithServiceConfig].
+//   - If the key, zone or version of a call prefers an instance that has just begun to connect, the
+//     call waits for it, but for at most a second or half of its time.
+//   - Unary calls follow the timeouts and retries of the service's policy, unless the gRPC service
+//     config sets either; see [WithServiceConfig]. Under the policy, a call that may have reached
+//     an instance is retried only if the policy or the caller declares it idempotent; see
+//     [Retryable].
 package grpcresolver

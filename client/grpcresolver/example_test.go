@@ -6,7 +6,6 @@ import (
 	"log"
 	"net"
 
-	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health"
@@ -17,14 +16,14 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// This example calls a gRPC service by name. The otelgrpc stats handlers record a span for each
-// call and propagate the trace from the client to the server.
+// This example calls a gRPC service by name. With a global tracer provider, the client and the
+// server record their spans in the same trace.
 func Example() {
 	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		log.Fatal(err)
 	}
-	server := grpc.NewServer(grpc.StatsHandler(otelgrpc.NewServerHandler()))
+	server := grpc.NewServer(grpcresolver.ServerOption())
 	healthpb.RegisterHealthServer(server, health.NewServer())
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
@@ -40,9 +39,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	options = append(options,
-		grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithStatsHandler(otelgrpc.NewClientHandler()))
+	options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	conn, err := grpc.NewClient("muster:///payments", options...)
 	if err != nil {
 		log.Fatal(err)

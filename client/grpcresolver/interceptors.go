@@ -51,8 +51,8 @@ func withCall(ctx context.Context, o callOptions) context.Context {
 func isService(cc *grpc.ClientConn) bool { return strings.HasPrefix(cc.CanonicalTarget(), Scheme+":") }
 
 // UnaryInterceptor applies the timeouts and retries of the service's policy to a unary call, sends
-// each retry to a different instance when possible, and traces the call. Interceptors that follow it
-// in the chain run once for each retry of the policy.
+// each retry to a different instance when possible, and traces the call. Interceptors that follow
+// it in the chain run once for each retry of the policy.
 //
 // [DialOptions] includes it. Otherwise install it with [grpc.WithChainUnaryInterceptor].
 func UnaryInterceptor(

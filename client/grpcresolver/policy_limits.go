@@ -20,8 +20,8 @@ import (
 // service config can't express them: it has no timeout for a try, and another kind of retry budget.
 //
 // The interceptor runs the call, but the policy may be unknown until gRPC has resolved the target.
-// So the limits are set at the first pick. The methods that pickers use accept a nil call, which has
-// no limits. All are safe for concurrent use.
+// So the limits are set at the first pick. The methods that pickers use accept a nil call, which
+// has no limits. All are safe for concurrent use.
 type limitedCall struct {
 	conn *grpc.ClientConn
 

@@ -66,9 +66,12 @@ func (o *options) newBalancer(onChange func(lb.Event)) (*lb.Balancer, error) {
 // latency of streams is not measured.
 func WithStrategy(name string) Option { return func(o *options) { o.strategy = name } }
 
-// WithServiceConfig sets the gRPC service config in JSON form, for example to configure timeouts or
-// a retryPolicy. The config must not contain loadBalancingConfig. Use this option instead of
+// WithServiceConfig sets the gRPC service config in JSON form. The config must not contain
+// loadBalancingConfig. Use this option instead of
 // [google.golang.org/grpc.WithDefaultServiceConfig], which gRPC ignores with this resolver.
+//
+// If the config sets a timeout or a retryPolicy for a method, neither the timeouts nor the retries
+// of the service's policy apply to that method.
 func WithServiceConfig(json string) Option { return func(o *options) { o.serviceConfig = json } }
 
 // WithBalancer passes options to [lb.New], for example to configure filters or zones. By default,
@@ -80,6 +83,10 @@ func WithBalancer(opts ...lb.Option) Option {
 // DialOptions returns the options to pass to [grpc.NewClient]: the resolver from [New], both
 // interceptors, and keepalive settings. Credentials are not included. DialOptions returns the same
 // errors as New.
+//
+// Calls to services carry the trace in their context, and are recorded using otelgrpc and the
+// global OpenTelemetry providers. If the client has its own stats handler from otelgrpc, only that
+// handler records them.
 //
 // For a target with the scheme "muster", set the service config with [WithServiceConfig]. Other
 // targets use only the keepalive settings and a default service config. To replace that config,
@@ -123,7 +130,8 @@ func (b *builder) explainDeadline(
 // is invalid, the error matches [lb.ErrInvalid]. Do not close source while any gRPC connection is
 // still using the resolver.
 //
-// Connections to instances ignore HTTPS_PROXY.
+// Connections to instances ignore HTTPS_PROXY. Traces, and the timeouts and retries of the
+// service's policy, need [UnaryInterceptor] and [StreamInterceptor].
 //
 // The resolver relies on a gRPC service config, so all calls fail if
 // [grpc.WithDisableServiceConfig] is set. If you need that option, use [DialOptions] instead.

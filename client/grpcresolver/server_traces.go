@@ -19,8 +19,8 @@ import (
 
 // ServerOption returns an option for [grpc.NewServer] that continues the caller's trace, as
 // mesh.Handler does for HTTP. It records spans and metrics using otelgrpc and the global
-// OpenTelemetry providers. Trace context is read with the global propagator, or as W3C Trace Context
-// and Baggage if none is configured.
+// OpenTelemetry providers. Trace context is read with the global propagator, or as W3C Trace
+// Context and Baggage if none is configured.
 //
 // If the server has its own stats handler from otelgrpc, only that handler records spans and
 // metrics.

@@ -178,7 +178,8 @@ func TestOptionsOfTheOwnHandlerAreRespected(t *testing.T) {
 	for _, where := range []string{"before", "after"} {
 		recorder := recordSpans(t)
 		synctest.Test(t, func(t *testing.T) {
-			_, client := startTraced(t, where, where, otelgrpc.WithFilter(func(*stats.RPCTagInfo) bool { return false }))
+			never := func(*stats.RPCTagInfo) bool { return false }
+			_, client := startTraced(t, where, where, otelgrpc.WithFilter(never))
 			_, _ = call(t.Context(), client)
 			wantChain(t, recorder, "[]")
 

@@ -22,7 +22,8 @@ var (
 // defaultRetries applies if neither the caller nor the policy sets a number.
 const defaultRetries = 1
 
-// Limits are the timeouts and retries of a call. The zero value has no timeouts and allows no retry.
+// Limits are the timeouts and retries of a call. The zero value has no timeouts and allows no
+// retry.
 type Limits struct {
 	Timeout    time.Duration // for all tries together; 0 for none
 	TryTimeout time.Duration // 0 for none
@@ -30,7 +31,8 @@ type Limits struct {
 	Idempotent bool // whether the request may be sent more than once
 }
 
-// LimitsOf returns the limits that a policy sets for a path or a gRPC method. The policy can be nil.
+// LimitsOf returns the limits that a policy sets for a path or a gRPC method. The policy can be
+// nil.
 func LimitsOf(policy *registry.Policy, path string) Limits {
 	if policy == nil {
 		return Limits{Retries: defaultRetries}
@@ -46,8 +48,8 @@ func LimitsOf(policy *registry.Policy, path string) Limits {
 }
 
 // AllowRetry reports whether a request that may have reached an instance can be sent again, after
-// the given number of retries. lastResort is from [lb.Call.LastResort]. The retry must also fit into
-// the [Budget].
+// the given number of retries. lastResort is from [lb.Call.LastResort]. The retry must also fit
+// into the [Budget].
 func (l Limits) AllowRetry(retries int, lastResort bool) bool {
 	hasRetriesLeft := retries < l.Retries
 	return l.Idempotent && hasRetriesLeft && !lastResort

@@ -38,8 +38,8 @@ type BalancerMetrics struct {
 	ejections, breakerStateChanges metric.Int64Counter
 }
 
-// NewBalancerMetrics returns the metrics of a balancer. services yields the services that are in use,
-// and id can be nil. The caller must call [BalancerMetrics.Close], unless there is an error.
+// NewBalancerMetrics returns the metrics of a balancer. services yields the services that are in
+// use, and id can be nil. The caller must call [BalancerMetrics.Close], unless there is an error.
 func NewBalancerMetrics(
 	provider metric.MeterProvider, id *mtls.Identity, services iter.Seq2[string, *lb.Service],
 ) (*BalancerMetrics, error) {

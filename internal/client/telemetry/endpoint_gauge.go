@@ -12,8 +12,8 @@ import (
 )
 
 // A process can have several balancers for one service, for example one for each gRPC client. They
-// share the time series of a gauge, of which the last observation wins. So they all observe the same
-// numbers: each instance counts once, in the worst state that it has in any of them.
+// share the time series of a gauge, of which the last observation wins. So they all observe the
+// same numbers: each instance counts once, in the worst state that it has in any of them.
 
 // openMetrics has each open *BalancerMetrics as a key.
 var openMetrics sync.Map
