@@ -280,6 +280,24 @@ func TestPolicyTimeoutEndsTheWaitForAConnection(t *testing.T) {
 	})
 }
 
+func TestNoRetryStartsWhenTheTimeIsOver(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		policy := registry.Policy{Routes: idempotent, Timeout: second}
+		s := newScriptedService(t, policy, script{sleep(time.Hour)}, "a", "b")
+		invocations := 0
+		count := grpc.WithChainUnaryInterceptor(func(
+			ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
+			opts ...grpc.CallOption,
+		) error {
+			invocations++
+			return invoker(ctx, method, req, reply, cc, opts...)
+		})
+		if _, err := call(t.Context(), s.dial([]grpc.DialOption{count})); invocations != 1 {
+			t.Errorf("got %v after %d invocations, want one", err, invocations)
+		}
+	})
+}
+
 func TestPolicyDoesNotLimitStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		policy := registry.Policy{Routes: idempotent, Timeout: second}
@@ -321,13 +339,14 @@ func TestRetryWithoutAnInstanceNeedsNoBudget(t *testing.T) {
 
 func TestPolicyDoesNotRetryTheLastResort(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newScriptedService(t, registry.Policy{TryTimeout: second}, script{sleep(time.Hour)}, "a", "b")
+		s := newScriptedService(t, registry.Policy{TryTimeout: second}, script{sleep(time.Hour)}, "a")
 		client := s.dial(nil)
 		callMany(t, client, 40, 40)
+		synctest.Wait()
 		before, _ := s.tries()
 		_, _ = call(grpcresolver.Retryable(t.Context()), client)
 		if after, _ := s.tries(); after != before+1 {
-			t.Errorf("with all breakers open, a call made %d tries, want 1", after-before)
+			t.Errorf("with the only breaker open, a call made %d tries, want 1", after-before)
 		}
 	})
 }
