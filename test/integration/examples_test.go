@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -23,15 +22,6 @@ type example struct {
 	t       *testing.T
 	command *exec.Cmd
 	log     string // path of the standard error
-}
-
-func buildExample(t *testing.T, name string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), name)
-	if err := testcluster.Build(t.Context(), "./examples/"+name, path, ""); err != nil {
-		t.Fatal(err)
-	}
-	return path
 }
 
 func startExample(t *testing.T, path string, env []string, args ...string) *example {
@@ -70,10 +60,10 @@ func TestShopExample(t *testing.T) {
 	t.Parallel()
 	c := testcluster.StartProcesses(t, 3)
 	registryFlag := "-muster=" + strings.Join(c.URLs(), ",")
-	payments, address := buildExample(t, "payments"), testutil.FreeAddress(t)
+	payments, address := testcluster.Example(t, "payments"), testutil.FreeAddress(t)
 	collector := otlp.Start(t)
 	withGRPC := append(collector.Env(), "OTEL_EXPORTER_OTLP_PROTOCOL=grpc")
-	shop := startExample(t, buildExample(t, "shop"), withGRPC, registryFlag, "-listen="+address)
+	shop := startExample(t, testcluster.Example(t, "shop"), withGRPC, registryFlag, "-listen="+address)
 	chargedBy := map[string]bool{}
 	buy := func(ctx context.Context) error {
 		response, err := testcluster.Do(ctx, http.MethodPost, "http://"+address+"/buy", "")

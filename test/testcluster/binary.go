@@ -12,12 +12,15 @@ import (
 	"github.com/musterhq/muster/internal/testutil"
 )
 
-// executables has the muster binaries that this test process has built, because a build takes longer than most tests.
+// executables has the binaries that this test process has built, because a build takes longer than most tests.
 var executables struct {
 	sync.Mutex
 	dir   string
-	built map[string]executable // by overlay
+	built map[source]executable
 }
+
+// source is a package of the root module, and an overlay from [patch.WriteOverlay] that may be empty.
+type source struct{ pkg, overlay string }
 
 type executable struct {
 	path string
@@ -31,18 +34,29 @@ func Binary(t testing.TB) string {
 	return buildBinary(t, "")
 }
 
+// Example is like [Binary] for a program in the directory examples, such as "grpc/stock".
+func Example(t testing.TB, name string) string {
+	t.Helper()
+	return buildOnce(t, source{pkg: "./examples/" + name})
+}
+
 // buildBinary builds the binary with an overlay from [patch.WriteOverlay]. Without one, the overlay is empty.
 func buildBinary(t testing.TB, overlay string) string {
+	t.Helper()
+	return buildOnce(t, source{"./cmd/muster", overlay})
+}
+
+func buildOnce(t testing.TB, s source) string {
 	t.Helper()
 	executables.Lock()
 	defer executables.Unlock()
 	if executables.built == nil {
-		executables.built = map[string]executable{}
+		executables.built = map[source]executable{}
 	}
-	p, ok := executables.built[overlay]
+	p, ok := executables.built[s]
 	if !ok {
-		p = build(overlay)
-		executables.built[overlay] = p
+		p = build(s)
+		executables.built[s] = p
 	}
 	if p.err != nil {
 		t.Fatal(p.err)
@@ -50,7 +64,7 @@ func buildBinary(t testing.TB, overlay string) string {
 	return p.path
 }
 
-func build(overlay string) executable {
+func build(s source) executable {
 	if executables.dir == "" {
 		dir, err := os.MkdirTemp("", "muster-binary")
 		if err != nil {
@@ -58,8 +72,8 @@ func build(overlay string) executable {
 		}
 		executables.dir = dir
 	}
-	path := filepath.Join(executables.dir, fmt.Sprint(len(executables.built)), "muster")
-	return executable{path, Build(context.Background(), "./cmd/muster", path, overlay)}
+	path := filepath.Join(executables.dir, fmt.Sprint(len(executables.built)), filepath.Base(s.pkg))
+	return executable{path, Build(context.Background(), s.pkg, path, s.overlay)}
 }
 
 // Build builds a package of the root module into a file. The overlay may be empty. Build uses the compiler flags of the
