@@ -5,6 +5,7 @@
 //   - [Round] runs clients that read and write a small, shared set of instances. It checks that
 //     their calls are linearizable.
 //   - [Watchers] runs clients that watch services. It checks that they miss no events.
+//   - [Calls] runs clients that call a service. It checks that no call fails.
 //
 // The test supplies the functions that [Round] and [Watchers] use to reach a node, so these two
 // also work in simulations with a fake clock.
