@@ -19,7 +19,7 @@
 //     and Policy, and their errors.
 //   - [github.com/musterhq/muster/clienttest] runs a registry in memory for your tests.
 //
-// The directory examples/storefront has a complete service.
+// The directory examples/storefront has a complete service, and examples/grpc one with gRPC.
 //
 // # Without a cluster
 //

@@ -4,12 +4,9 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc"
-	sdktrace "go.opentelemetry.io/otel/sdk/trace"
-	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/stats"
@@ -23,7 +20,7 @@ import (
 // Context and Baggage if none is configured.
 //
 // If the server has its own stats handler from otelgrpc, only that handler records spans and
-// metrics.
+// metrics. If it comes before this option, it needs a propagator of its own or a global one.
 func ServerOption() grpc.ServerOption {
 	return grpc.StatsHandler(&serverTracer{
 		otelgrpc.NewServerHandler(otelgrpc.WithPropagators(telemetry.Propagator{})),
@@ -34,11 +31,11 @@ func ServerOption() grpc.ServerOption {
 type serverTracer struct{ stats.Handler }
 
 // TagRPC only reads the trace context, because the application's handler may be next.
-func (t *serverTracer) TagRPC(ctx context.Context, info *stats.RPCTagInfo) context.Context {
+func (t *serverTracer) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context {
 	if otelgrpcTag(ctx) != nil {
-		return rejoinTrace(ctx, info.FullMethodName)
+		return ctx
 	}
-	ctx = extractTrace(ctx)
+	ctx = telemetry.Propagator{}.Extract(ctx, incomingHeaders{ctx})
 	if !telemetry.HasGlobalProvider() {
 		return ctx
 	}
@@ -75,38 +72,6 @@ func (c *serverCall) Value(key any) any {
 		return (*traced).Value(key)
 	}
 	return c.Context.Value(key)
-}
-
-// rejoinTrace continues the caller's trace after the application's handler has tagged a call.
-// Without a propagator, that handler has started a new trace. A span cannot change its parent, so a
-// copy in the caller's trace takes its place. The handler ends the copy, and the original is never
-// exported.
-func rejoinTrace(ctx context.Context, method string) context.Context {
-	if telemetry.HasGlobalPropagator() {
-		return ctx
-	}
-	span := trace.SpanFromContext(ctx)
-	extracted := extractTrace(ctx)
-	if !span.SpanContext().IsValid() { // The handler records no span for this call.
-		return extracted
-	}
-	if trace.SpanContextFromContext(extracted).TraceID() == span.SpanContext().TraceID() {
-		return ctx
-	}
-	options := []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindServer)}
-	if original, ok := span.(sdktrace.ReadOnlySpan); ok {
-		if isPublicEndpoint := len(original.Links()) > 0; isPublicEndpoint { // The new trace is intended.
-			return ctx
-		}
-		options = append(options, trace.WithAttributes(original.Attributes()...))
-	}
-	tracer := span.TracerProvider().Tracer(otelgrpc.ScopeName, trace.WithInstrumentationVersion(otelgrpc.Version))
-	ctx, _ = tracer.Start(extracted, strings.TrimPrefix(method, "/"), options...)
-	return ctx
-}
-
-func extractTrace(ctx context.Context) context.Context {
-	return telemetry.Propagator{}.Extract(ctx, incomingHeaders{ctx})
 }
 
 // incomingHeaders lets a propagator read the metadata of a call without copying all of it.

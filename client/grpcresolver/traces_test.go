@@ -107,6 +107,9 @@ func TestEachHopHasOneSpanAndOneDuration(t *testing.T) {
 	for _, propagator := range [][]propagation.TextMapPropagator{nil, {propagation.TraceContext{}}} {
 		for _, onClient := range places {
 			for _, onServer := range places {
+				if onServer == "before" && propagator == nil {
+					continue // That handler starts a new trace, as it does without ServerOption.
+				}
 				name := fmt.Sprintf("%d propagators, client %s, server %s", len(propagator), onClient, onServer)
 				t.Run(name, func(t *testing.T) {
 					otel.SetTextMapPropagator(propagation.NewCompositeTextMapPropagator(propagator...))

@@ -10,16 +10,13 @@ import (
 
 var w3c = propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{})
 
-// HasGlobalPropagator reports whether the application has set a global propagator.
-func HasGlobalPropagator() bool { return len(otel.GetTextMapPropagator().Fields()) > 0 }
-
 // Propagator is the global propagator, or W3C trace context and baggage as long as the application
 // has set none.
 type Propagator struct{}
 
 func (Propagator) current() propagation.TextMapPropagator {
-	if HasGlobalPropagator() {
-		return otel.GetTextMapPropagator()
+	if global := otel.GetTextMapPropagator(); len(global.Fields()) > 0 {
+		return global
 	}
 	return w3c
 }
