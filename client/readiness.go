@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,7 +88,10 @@ func (r *Registration) AwaitReady(ctx context.Context, onWait func(reason error)
 		if r.isClosed() {
 			return fmt.Errorf("wait for readiness: %w", errRegistrationClosed)
 		}
-		reason := cmp.Or(wait.check(ctx), r.reportedProblem())
+		reason := wait.check(ctx)
+		if reason == nil {
+			reason = r.reportedProblem()
+		}
 		if reason == nil && ctx.Err() == nil {
 			r.wasReady.Store(true)
 			break
