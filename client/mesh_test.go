@@ -23,10 +23,12 @@ import (
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/client/grpcresolver"
 	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/fsm"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/registry/operation"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/node"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -282,5 +284,22 @@ func TestCallerConnectsOnlyWhenItHasItsCertificate(t *testing.T) {
 				t.Errorf("the connection begins with %q, %v, want TLS", first, err)
 			}
 		})
+	}
+}
+
+func TestCallerWithoutAnIdentityIsToldWhyItIsRefused(t *testing.T) {
+	for _, name := range []string{"HTTP", "gRPC"} {
+		cluster, i := newCluster(t, "C1"), instanceAt("p1", startInstance(t))
+		i.Identity = true
+		cluster.write(operation.Register{Instance: i})
+		policy := registry.Policy{Service: "payments", Access: &registry.Access{Enforce: true}}
+		_, _, err := cluster.leader.Node.ChangePolicy(t.Context(), node.Caller{}, fsm.PolicyChange{Policy: policy}, 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		err = callers[name](t, newClient(t, nil, startNode(t, cluster)))()
+		if err == nil || !strings.Contains(err.Error(), "without an identity") {
+			t.Errorf("%s: got %v, want a refusal", name, err)
+		}
 	}
 }

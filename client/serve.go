@@ -58,8 +58,8 @@ func WithShutdownTimeout(d time.Duration) ServeOption {
 // the registry or a drain that some caller has not acknowledged. It returns an error if an argument
 // is invalid, if the server stops by itself, or if the client is closed. It always closes l.
 //
-// To run several servers, call Serve for each of them concurrently. systemd is notified when all are
-// ready.
+// To run several servers, set all of them up, and then call Serve for each concurrently. systemd is
+// notified when all calls that have begun are ready.
 func (c *Client) Serve(
 	ctx context.Context, instance registry.Instance, l net.Listener, server Server, opts ...ServeOption,
 ) error {
@@ -74,7 +74,7 @@ func (c *Client) Serve(
 		_ = l.Close()
 	}
 	if err != nil {
-		return fmt.Errorf("serve %s: %w", instance.Service, err)
+		return fmt.Errorf("serve %q: %w", instance.Service, err)
 	}
 	return nil
 }
@@ -117,9 +117,17 @@ func (c *Client) newService(
 		Instance:  instance,
 		Drain:     lifecycle.DefaultDrain,
 		OnRetry:   func(err error) { s.logger.Warn("instance is not registered yet, retrying", "error", err) },
-		OnError:   func(err error) { s.logger.Warn("instance has a problem", "error", err) },
+		OnError:   s.logProblem,
 	}
 	return s, s.planEndpoint()
+}
+
+func (s *service) logProblem(err error) {
+	if _, isDeregistered := errors.AsType[*DrainError](err); isDeregistered {
+		s.logger.Warn("some callers may not have learned of the drain", "error", err)
+	} else {
+		s.logger.Warn("instance has a problem", "error", err)
+	}
 }
 
 // run serves until ctx ends or the service fails, and then stops it.
@@ -141,7 +149,7 @@ func (s *service) run(ctx context.Context) error {
 		s.listener = c.Listener(&s.connections)
 	}
 	defer func() { _ = s.listener.Close() }()
-	go func() { s.abort(stoppedByItself(s.server.Serve(s.listener))) }()
+	go func() { s.abort(stoppedEarly(s.server.serve(s.listener))) }()
 
 	var failure error
 	if ctx.Err() == nil {
@@ -176,14 +184,15 @@ func (s *service) stop(ctx context.Context, failure error) {
 	}
 }
 
-// closeRegistration closes r, which may be nil. The history shows a failure as a crash.
+// closeRegistration closes r, which may be nil. If the server has failed, the history shows a
+// crash, so that the service does not seem to have been retired.
 func closeRegistration(ctx context.Context, r *Registration, failure error) error {
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.DefaultDrain)
 	defer cancel()
 	switch {
 	case r == nil:
 		return nil
-	case failure != nil:
+	case errors.Is(failure, errServerFailed):
 		return r.CloseAfterExit(ctx, registry.Exit{Status: 1})
 	default:
 		return r.Close(ctx)

@@ -30,7 +30,7 @@ type ownHealth struct {
 	logger    *slog.Logger
 
 	verdict atomic.Pointer[registry.Report] // nil until the first run has ended
-	ran     chan struct{}                   // is notified after each run
+	ran     chan struct{}                   // is notified after each run that agrees with the verdict
 	call    chan error                      // gets the result of the latest call of check
 	sent    *registry.Report                // the verdict that the current registration has
 }
@@ -69,8 +69,8 @@ func (h *ownHealth) run(ctx context.Context) {
 		}
 		if err == nil || failures >= healthFailures {
 			h.setVerdict(ctx, err)
+			concurrent.Notify(h.ran)
 		}
-		concurrent.Notify(h.ran)
 		if !concurrent.Sleep(ctx, h.interval) {
 			return
 		}

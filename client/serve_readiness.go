@@ -36,13 +36,12 @@ var starting atomic.Int32
 // newReporter returns the reporter for the log, the probe and systemd. Call forget when the service
 // has stopped.
 func (s *service) newReporter() (_ *lifecycle.Reporter, forget func()) {
-	r := &lifecycle.Reporter{Log: func(line string) { s.logger.Info("hold of the instance changed", "status", line) }}
+	r := &lifecycle.Reporter{Log: func(line string) { s.logger.Info("instance follows a rollout", "status", line) }}
 	starting.Add(1)
 	isLast := false
 	r.OnStarted = func() {
 		isLast = starting.Add(-1) == 0
-		i := s.life.Instance
-		s.logger.Info("instance is ready", "address", net.JoinHostPort(i.Address, strconv.Itoa(i.Port)))
+		s.logReady()
 	}
 	if socket := os.Getenv(sdnotify.SocketVariable); socket != "" {
 		send := sdnotify.Sender(socket, func(err error) { s.logger.Warn("failed to notify systemd", "error", err) })
@@ -59,4 +58,14 @@ func (s *service) newReporter() (_ *lifecycle.Reporter, forget func()) {
 			starting.Add(-1)
 		}
 	}
+}
+
+func (s *service) logReady() {
+	if !s.life.IsRegistered() {
+		s.logger.Warn("instance is ready, but not registered, because the registry is down",
+			"hint", "If the registry is running, check MUSTER_ADDR.")
+		return
+	}
+	i := s.life.Instance
+	s.logger.Info("instance is ready", "address", net.JoinHostPort(i.Address, strconv.Itoa(i.Port)))
 }

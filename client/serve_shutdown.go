@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"time"
 )
 
 // Server is a [*net/http.Server] or a *grpc.Server. Another type needs the methods with which one of
-// them stops: Shutdown and Close, or GracefulStop and Stop.
+// them stops: Shutdown and Close, or GracefulStop and Stop. An HTTP server whose TLSConfig has a
+// certificate serves HTTPS.
 type Server interface {
 	Serve(net.Listener) error
 }
@@ -26,7 +28,7 @@ type grpcServer interface {
 
 // stoppableServer is a [Server] of either kind.
 type stoppableServer struct {
-	Server
+	serve  func(net.Listener) error
 	finish func(context.Context) // waits for the open requests; it may ignore the context
 	cutOff func()
 }
@@ -34,13 +36,30 @@ type stoppableServer struct {
 func stoppable(server Server) (stoppableServer, error) {
 	switch s := server.(type) {
 	case httpServer:
-		// Their other errors are those of closing the listener.
-		return stoppableServer{server, func(ctx context.Context) { _ = s.Shutdown(ctx) }, func() { _ = s.Close() }}, nil
+		return stoppableServer{
+			serve:  withOwnTLS(server),
+			finish: func(ctx context.Context) { _ = s.Shutdown(ctx) }, // It can only fail to close the listener.
+			cutOff: func() { _ = s.Close() },
+		}, nil
 	case grpcServer:
-		return stoppableServer{server, func(context.Context) { s.GracefulStop() }, s.Stop}, nil
+		return stoppableServer{server.Serve, func(context.Context) { s.GracefulStop() }, s.Stop}, nil
 	}
 	return stoppableServer{}, fmt.Errorf(
 		"a server of type %T cannot be stopped; it needs Shutdown and Close, or GracefulStop and Stop", server)
+}
+
+// withOwnTLS returns the method that serves a listener. [http.Server.Serve] would ignore a
+// certificate, and serve plain text.
+func withOwnTLS(server Server) func(net.Listener) error {
+	s, ok := server.(*http.Server)
+	if !ok || s.TLSConfig == nil {
+		return server.Serve
+	}
+	hasCallback := s.TLSConfig.GetCertificate != nil || s.TLSConfig.GetConfigForClient != nil
+	if len(s.TLSConfig.Certificates) == 0 && !hasCallback {
+		return server.Serve
+	}
+	return func(l net.Listener) error { return s.ServeTLS(l, "", "") }
 }
 
 // cutOffTimeout limits the wait for a server that has cut its requests off. With an option, gRPC's
@@ -77,10 +96,21 @@ func returnsWithin(ctx context.Context, timeout time.Duration, f func(context.Co
 	}
 }
 
-// stoppedByItself returns the error for a server whose method Serve has returned err, which may be nil.
-func stoppedByItself(err error) error {
-	if err == nil {
-		return errors.New("server stopped before the context was done")
+// These are the errors for a server that has stopped before the context of [Client.Serve] was done.
+var (
+	errServerStopped = errors.New("server was stopped before the context was done")
+	errServerFailed  = errors.New("server failed")
+)
+
+// stoppedEarly returns the error for a server whose method Serve has returned err. gRPC returns nil
+// if the application stops it.
+func stoppedEarly(err error) error {
+	switch {
+	case err == nil:
+		return errServerStopped
+	case errors.Is(err, http.ErrServerClosed):
+		return fmt.Errorf("%w: %w", errServerStopped, err)
+	default:
+		return fmt.Errorf("%w: %w", errServerFailed, err)
 	}
-	return fmt.Errorf("server stopped before the context was done: %w", err)
 }

@@ -191,6 +191,44 @@ func TestServePassesTTLChecksWithTheHealthFunction(t *testing.T) {
 	})
 }
 
+func TestTTLCheckStaysExpiredWhileTheHealthFunctionHangs(t *testing.T) {
+	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+		i := p1
+		i.Checks = []registry.Check{{Type: registry.CheckTTL, TTL: registry.Duration(3 * time.Second)}}
+		var hangs atomic.Bool
+		s := serveHTTP(t, c, i, WithHealth(func(ctx context.Context) error {
+			if hangs.Load() {
+				<-ctx.Done()
+			}
+			return ctx.Err()
+		}))
+		s.wantReadyAfter(3*time.Second, true)
+		hangs.Store(true)
+		time.Sleep(4 * time.Second)
+		for range 30 {
+			f.wantStatus(registry.Unhealthy)
+			time.Sleep(time.Second)
+		}
+		s.stop()
+	})
+}
+
+func TestServeUsesTheCertificateOfAnHTTPServer(t *testing.T) {
+	withCertificate := httptest.NewTLSServer(nil)
+	withCertificate.Close()
+	withRegistry(t, 1, func(t *testing.T, _ *faultyNetwork, c *Client) {
+		s := startServe(t, c, p1, network.Listen(), &http.Server{TLSConfig: withCertificate.TLS.Clone()})
+		transport := withCertificate.Client().Transport.(*http.Transport).Clone()
+		transport.DialContext = network.DialContext
+		response, err := (&http.Client{Transport: transport}).Get("https://" + s.listener.Addr().String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = response.Body.Close()
+		s.stop()
+	})
+}
+
 func TestServeStartsDuringAnOutageOnlyIfItIsHealthy(t *testing.T) {
 	for _, address := range []string{"", "10.0.0.7"} { // Without an address, it does not get to a registration.
 		withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
@@ -356,20 +394,28 @@ func TestClosedConnectionsAreForgotten(t *testing.T) {
 	}
 }
 
-func TestServeReportsAServerThatStopsAsACrash(t *testing.T) {
-	withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
-		s := serveHTTP(t, c, p1)
-		s.wantReadyAfter(time.Second, true)
-		_ = s.listener.Close()
-		if err := <-s.result; !errors.Is(err, net.ErrClosed) || f.has("p1") {
-			t.Errorf("got %v, and registered is %t; want net.ErrClosed and false", err, f.has("p1"))
-		}
-		query := apiclient.TransitionQuery{Service: "payments"}
-		history, err := apiclient.Do(t.Context(), c.calls, apiclient.GetTransitions(query))
-		if err != nil || history.Body.Transitions[0].Instance.Exit == nil {
-			t.Errorf("got %+v, %v; want an exit in the history", history.Body, err)
-		}
-	})
+func TestServeRecordsACrashOnlyIfItsServerFails(t *testing.T) {
+	for _, want := range []error{net.ErrClosed, http.ErrServerClosed} {
+		withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+			server := &http.Server{}
+			s := startServe(t, c, p1, network.Listen(), server)
+			s.wantReadyAfter(time.Second, true)
+			isCrash := want == net.ErrClosed
+			if isCrash {
+				_ = s.listener.Close()
+			} else {
+				_ = server.Close()
+			}
+			if err := <-s.result; !errors.Is(err, want) || f.has("p1") {
+				t.Errorf("got %v, and registered is %t; want %v and false", err, f.has("p1"), want)
+			}
+			query := apiclient.TransitionQuery{Service: "payments"}
+			history, err := apiclient.Do(t.Context(), c.calls, apiclient.GetTransitions(query))
+			if err != nil || (history.Body.Transitions[0].Instance.Exit != nil) != isCrash {
+				t.Errorf("after %v, the history is %+v, %v", want, history.Body, err)
+			}
+		})
+	}
 }
 
 func TestServeEndsWithItsClient(t *testing.T) {

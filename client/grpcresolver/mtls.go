@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/resolver"
 
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
@@ -56,6 +57,11 @@ func (r *serviceResolver) awaitFirstCertificate(ctx context.Context, instances [
 // certificate that expires later removes none, because their connections still work.
 func (r *serviceResolver) connectable(instances []registry.Instance) ([]registry.Instance, error) {
 	id := mtls.IdentityOf(r.source)
+	sendsPlainText := id == nil && r.isInsecure
+	if sendsPlainText && r.policy.AccessRules().Enforced() {
+		// The listeners would only close the connections, which tells the caller nothing.
+		return nil, mtls.Refusal("", r.service)
+	}
 	if id == nil {
 		return instances, nil
 	}
@@ -84,4 +90,10 @@ func (r *serviceResolver) followIdentity(ctx context.Context) {
 			r.update()
 		}
 	}
+}
+
+// isInsecure reports whether a client has no TLS of its own. Its own dialer might add some.
+func isInsecure(o resolver.BuildOptions) bool {
+	hasInsecureCredentials := o.DialCreds != nil && o.DialCreds.Info().SecurityProtocol == "insecure"
+	return hasInsecureCredentials && o.Dialer == nil
 }

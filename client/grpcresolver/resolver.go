@@ -196,6 +196,7 @@ func (b *builder) Build(
 		return nil, config.Err
 	}
 	r := &serviceResolver{builder: b, service: service, tag: tag, cc: cc, config: config}
+	r.isInsecure = isInsecure(o)
 	r.tracer = newClientTracer(service)
 	r.budget = retry.NewBudget(0, 0)
 	r.watchdog = deadpeer.New(b.source.Logger())
@@ -232,6 +233,8 @@ type serviceResolver struct {
 	tracer  *clientTracer
 	budget  *retry.Budget
 	stop    func()
+
+	isInsecure bool // whether the application adds no TLS of its own
 
 	watchdog *deadpeer.Watchdog
 	failures connectionFailures

@@ -24,7 +24,7 @@ func (k *Keeper[R]) awaitReady(ctx context.Context) {
 		// The hold began before this registration, which may be for a new address. Until the
 		// registration has succeeded, AwaitReady may know nothing about the hold, and would return
 		// during a registry outage.
-		for !k.isRegistered() && concurrent.Sleep(ctx, registrationInterval) {
+		for !k.IsRegistered() && concurrent.Sleep(ctx, registrationInterval) {
 		}
 	}
 	start := time.Now()
@@ -34,7 +34,7 @@ func (k *Keeper[R]) awaitReady(ctx context.Context) {
 
 		// Holds are logged by the reporter, and registration errors by the application.
 		_, isHeld := errors.AsType[held.Error](reason)
-		isLoggedElsewhere := isHeld || !k.isRegistered()
+		isLoggedElsewhere := isHeld || !k.IsRegistered()
 		isDue := !isLogged && time.Since(start) >= SlowStartup
 		if isDue && !isLoggedElsewhere {
 			isLogged = true
@@ -47,8 +47,10 @@ func (k *Keeper[R]) awaitReady(ctx context.Context) {
 	}
 }
 
-// isRegistered reports whether the current registration has succeeded at least once.
-func (k *Keeper[R]) isRegistered() bool { return k.Registration.Instance().CreateIndex > 0 }
+// IsRegistered reports whether the current registration has succeeded at least once.
+func (k *Keeper[R]) IsRegistered() bool {
+	return !isNil(k.Registration) && k.Registration.Instance().CreateIndex > 0
+}
 
 // MarkReadyOnOutage completes the start if the registry is down. err is the result of a request
 // that precedes the registration. Waiting out an outage would only make systemd kill an application

@@ -94,3 +94,15 @@ func TestReadinessProbe(t *testing.T) {
 		}
 	}
 }
+
+func TestSystemdStatusFollowsTheHealthAfterTheStart(t *testing.T) {
+	var messages []string
+	r := &Reporter{Notify: func(m string) { messages = append(messages, m) }}
+	r.ReportStarted()
+	for _, isUnhealthy := range []bool{false, true, true, false} {
+		r.SetUnhealthy(isUnhealthy)
+	}
+	if len(messages) != 3 || !strings.Contains(messages[1], "unhealthy") || messages[2] != "STATUS=ready" {
+		t.Errorf("got %q, want the start and one status for each change", messages)
+	}
+}
