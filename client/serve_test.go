@@ -219,7 +219,7 @@ func TestServeUsesTheCertificateOfAnHTTPServer(t *testing.T) {
 	withRegistry(t, 1, func(t *testing.T, _ *faultyNetwork, c *Client) {
 		s := startServe(t, c, p1, network.Listen(), &http.Server{TLSConfig: withCertificate.TLS.Clone()})
 		transport := withCertificate.Client().Transport.(*http.Transport).Clone()
-		transport.DialContext = network.DialContext
+		transport.DialContext, transport.TLSClientConfig.ServerName = network.DialContext, "example.com"
 		response, err := (&http.Client{Transport: transport}).Get("https://" + s.listener.Addr().String())
 		if err != nil {
 			t.Fatal(err)
