@@ -238,6 +238,9 @@ func TestServeStartsDuringAnOutageOnlyIfItIsHealthy(t *testing.T) {
 			i.Address = address
 			s := serveHTTP(t, c, i, WithHealth(db.ping))
 			s.wantReadyAfter(time.Minute, false)
+			if starting.Load() == 0 {
+				t.Error("systemd would have been told that the instance is ready")
+			}
 			db.isUp.Store(true)
 			s.wantReadyAfter(20*time.Second, true)
 			f.down(false)
