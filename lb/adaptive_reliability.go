@@ -92,6 +92,17 @@ func (r *recentCalls) end(now, latency time.Duration, result Result) {
 	}
 }
 
+// rateAbandonedCall lowers the reliability of an endpoint if the caller has given up on a call that
+// seemed to hang. Reliabilities are only compared, so a caller who is impatient with all endpoints
+// hardly moves their shares.
+func (e *endpoint) rateAbandonedCall(start time.Duration) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if now := e.service.balancer.now(); now-start > hangTime(e.recent.latency) {
+		e.recent.end(now, unmeasured, Failure)
+	}
+}
+
 // hangTime returns the time after which a call seems to hang, for a usual latency in seconds.
 func hangTime(latency float64) time.Duration {
 	return max(minHangTime, time.Duration(hangLatencies*latency*float64(time.Second)))

@@ -268,6 +268,7 @@ func (c *Call) classifyUnanswered(r Result) Result {
 	if hangs := c.countAbandoned(); hangs || hadEnoughTime {
 		return TimedOut
 	}
+	c.endpoint.rateAbandonedCall(c.start)
 	return Neutral
 }
 

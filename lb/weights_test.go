@@ -124,38 +124,26 @@ func TestBadInstanceLosesItsShareAndGetsItBack(t *testing.T) {
 		"hangs, short deadlines": {200 * time.Millisecond, lb.DeadlineExceeded, 1, 2},
 	}
 	for name, c := range testutil.ShortCases(t, cases, "fails half", "hangs") {
-		// If only some calls hang under a short deadline, the evidence is a streak of them. How soon that
-		// comes is chance, so the share of one run is anything from 0 to 27%, and only the mean is bounded.
-		runs := 1.0
-		if c.rate < 1 && c.result == lb.DeadlineExceeded {
-			runs = 8
-		}
 		for _, callers := range []int{1, 20} {
-			mean := 0.0
-			for range int(runs) {
-				synctest.Test(t, func(t *testing.T) {
-					s, works := weightedService(t, 10_000, 3, 1), succeeding(10, 10, 10)
-					percentages(t, s, callers, works)
-					got := percentages(t, s, callers, func(n int) (time.Duration, lb.Result) {
-						if n == 0 && random.Float64() < c.rate {
-							return c.latency, c.result
-						}
-						return works(n)
-					})
-					mean += got[0] / runs
-					if ratio := got[1] / got[2]; ratio < 2.5 || ratio > 3.5 {
-						t.Errorf("%s, %d callers: got %.1f, want 3 to 1 for the last two", name, callers, got)
+			synctest.Test(t, func(t *testing.T) {
+				s, works := weightedService(t, 10_000, 3, 1), succeeding(10, 10, 10)
+				percentages(t, s, callers, works)
+				got := percentages(t, s, callers, func(n int) (time.Duration, lb.Result) {
+					if n == 0 && random.Float64() < c.rate {
+						return c.latency, c.result
 					}
-					callUntil(t, s, time.Now().Add(time.Minute), always(10*time.Millisecond))
-					if got := percentages(t, s, callers, works); got[0] < 99 {
-						t.Errorf("%s, %d callers: got %.1f after the recovery, want nearly all for the first", name,
-							callers, got)
-					}
+					return works(n)
 				})
-			}
-			if mean > c.most {
-				t.Errorf("%s, %d callers: got %.1f%% for the first, want at most %v%%", name, callers, mean, c.most)
-			}
+				if ratio := got[1] / got[2]; got[0] > c.most || ratio < 2.5 || ratio > 3.5 {
+					t.Errorf("%s, %d callers: got %.1f, want at most %v%% for the first, and 3 to 1 for the others",
+						name, callers, got, c.most)
+				}
+				callUntil(t, s, time.Now().Add(time.Minute), always(10*time.Millisecond))
+				if got := percentages(t, s, callers, works); got[0] < 99 {
+					t.Errorf("%s, %d callers: got %.1f after the recovery, want nearly all for the first", name,
+						callers, got)
+				}
+			})
 		}
 	}
 }
