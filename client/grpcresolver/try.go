@@ -55,7 +55,9 @@ func (r *serviceResolver) startTry(
 		t.stall = r.options.counter.StartStallTimer(r.service, t.reported)
 	}
 	o.timer.startTry()
-	result.Metadata, t.endSpan = o.trace.startTry(info, instance)
+	headers, endSpan := o.trace.startTry(info, instance)
+	t.endSpan = endSpan
+	result.Metadata = headers
 	result.Done = t.end
 	return result
 }

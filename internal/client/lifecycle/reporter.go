@@ -162,15 +162,16 @@ func (r *Reporter) wasHeld() bool {
 	return r.lastHold != ""
 }
 
-// statusAfterStart has the text for systemd by whether the application is unhealthy.
-var statusAfterStart = map[bool]string{false: "ready", true: "not ready: the application is unhealthy"}
-
 // SetUnhealthy records whether the application itself is known to be unable to serve.
 func (r *Reporter) SetUnhealthy(isUnhealthy bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.isStarted && isUnhealthy != r.isUnhealthy {
-		r.setStatus(statusAfterStart[isUnhealthy])
+		status := "ready"
+		if isUnhealthy {
+			status = "not ready: the application is unhealthy"
+		}
+		r.setStatus(status)
 	}
 	r.isUnhealthy = isUnhealthy
 }
