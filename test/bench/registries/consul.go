@@ -36,8 +36,9 @@ func consulSystem(binary string) *system {
 		},
 		tryTimeout: 50 * time.Millisecond,
 		lacks: map[feature]string{
-			sdk:    "its client talks to a single agent",
-			leases: "its TTL checks are kept by agents on the hosts of the instances",
+			sdk:     "its client talks to a single agent",
+			batches: "a transaction may have only 64 operations",
+			leases:  "its TTL checks are kept by agents on the hosts of the instances",
 		},
 	}
 }

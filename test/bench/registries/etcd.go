@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"strings"
 	"time"
@@ -12,23 +13,35 @@ import (
 	"go.uber.org/zap"
 )
 
-func etcdSystem(binary string) *system {
+// etcdSystem uses TLS if config is not nil. The nodes then create their own certificates.
+func etcdSystem(name, binary string, config *tls.Config) *system {
+	scheme, flags := "http://", []string(nil)
+	if config != nil {
+		scheme, flags = "https://", []string{"--auto-tls", "--peer-auto-tls"}
+	}
 	return &system{
-		name: "etcd", binary: binary,
+		name: name, binary: binary,
 		arguments: func(dir, host string, hosts []string) []string {
 			var members []string
 			for _, h := range hosts {
-				members = append(members, h+"=http://"+h+peerPort)
+				members = append(members, h+"="+scheme+h+peerPort)
 			}
-			client, peer := "http://"+host+clientPort, "http://"+host+peerPort
-			return []string{
+			client, peer := scheme+host+clientPort, scheme+host+peerPort
+			return append([]string{
 				"--name", host, "--data-dir", dir, "--initial-cluster", strings.Join(members, ","),
 				"--listen-client-urls", client, "--advertise-client-urls", client,
 				"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-			}
+			}, flags...)
 		},
-		connect:    func(host string) (connection, error) { return connectEtcd([]string{host}) },
-		connectSDK: func(hosts []string) (writer, error) { return connectEtcd(hosts) },
+		connect:    func(host string) (connection, error) { return connectEtcd([]string{host}, config) },
+		connectSDK: func(hosts []string) (writer, error) { return connectEtcd(hosts, config) },
+		startResting: func(ctx context.Context, hosts []string, i instance) (restingClient, error) {
+			c, err := connectEtcd(hosts, config)
+			if err != nil {
+				return nil, err
+			}
+			return startRestingEtcd(ctx, c, i)
+		},
 		tryTimeout: 50 * time.Millisecond,
 	}
 }
@@ -36,22 +49,17 @@ func etcdSystem(binary string) *system {
 // sharedEtcdSystem is etcd with the load that suits it best: gRPC sends concurrent requests on one connection together.
 func sharedEtcdSystem(binary string) *system {
 	const reason = "it only shows what one connection changes for writes"
-	s := etcdSystem(binary)
-	s.name, s.sharesConnection, s.lacks = "shared etcd", true, map[feature]string{
-		state: reason, leases: reason, sdk: reason,
-	}
+	s := etcdSystem("shared etcd", binary, nil)
+	s.sharesConnection = true
+	s.lacks = map[feature]string{state: reason, leases: reason, sdk: reason, batches: reason}
 	return s
 }
 
 // etcdConnection stores an instance as JSON under the key SERVICE/ID.
 type etcdConnection struct{ client *clientv3.Client }
 
-func connectEtcd(hosts []string) (etcdConnection, error) {
-	config := clientv3.Config{Logger: zap.NewNop()}
-	for _, host := range hosts {
-		config.Endpoints = append(config.Endpoints, host+clientPort)
-	}
-	c, err := clientv3.New(config)
+func connectEtcd(hosts []string, config *tls.Config) (etcdConnection, error) {
+	c, err := clientv3.New(clientv3.Config{Endpoints: clientAddresses(hosts), TLS: config, Logger: zap.NewNop()})
 	return etcdConnection{c}, err
 }
 
@@ -68,16 +76,35 @@ func (c etcdConnection) isLeader(ctx context.Context) (bool, error) {
 	return status.Leader == status.Header.MemberId, nil
 }
 
-func (c etcdConnection) register(ctx context.Context, i instance) error {
-	lease := clientv3.NoLease
+func etcdKey(i instance) string { return i.service() + "/" + i.id() }
+
+func (c etcdConnection) register(ctx context.Context, i instance) (err error) {
 	if i.lease {
-		granted, err := c.client.Grant(ctx, int64(leaseTTL.Seconds()))
-		if err != nil {
-			return err
-		}
-		lease = granted.ID
+		_, err = c.registerWithLease(ctx, i, leaseTTL)
+	} else {
+		_, err = c.client.Put(ctx, etcdKey(i), i.document())
 	}
-	_, err := c.client.Put(ctx, i.service()+"/"+i.id(), i.document(), clientv3.WithLease(lease))
+	return err
+}
+
+func (c etcdConnection) registerWithLease(
+	ctx context.Context, i instance, ttl time.Duration,
+) (clientv3.LeaseID, error) {
+	granted, err := c.client.Grant(ctx, int64(ttl.Seconds()))
+	if err != nil {
+		return clientv3.NoLease, err
+	}
+	_, err = c.client.Put(ctx, etcdKey(i), i.document(), clientv3.WithLease(granted.ID))
+	return granted.ID, err
+}
+
+func (c etcdConnection) registerService(ctx context.Context, first int) error {
+	puts := make([]clientv3.Op, serviceSize)
+	for n := range puts {
+		i := instance{number: first + n}
+		puts[n] = clientv3.OpPut(etcdKey(i), i.document())
+	}
+	_, err := c.client.Txn(ctx).Then(puts...).Commit()
 	return err
 }
 

@@ -12,7 +12,7 @@ func floorSystem(binary string) *system {
 		name: "floor", binary: binary,
 		arguments: func(dir, host string, hosts []string) []string { return append([]string{dir, host}, hosts...) },
 		connect:   func(host string) (connection, error) { return floorConnection{http: newHTTPConnection(host)}, nil },
-		lacks:     map[feature]string{forwarding: reason, state: reason, leases: reason, sdk: reason},
+		lacks:     map[feature]string{forwarding: reason, state: reason, leases: reason, sdk: reason, batches: reason},
 	}
 }
 

@@ -40,7 +40,7 @@ type options struct {
 	clients, worker     bool
 	sizes, fleets       string
 	rows, systems       string
-	rounds              int
+	rounds, resting     int
 	duration            time.Duration
 }
 
@@ -50,9 +50,10 @@ func main() {
 	flag.StringVar(&o.baseline, "baseline", "", "another muster binary, for one more column")
 	flag.StringVar(&o.rows, "rows", "", "regular expression that selects rows, or the phases after the cold start of -clients")
 	flag.StringVar(&o.systems, "systems", "",
-		"regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor; and secure, "+
-			"which is not a default")
+		"regular expression that selects systems: muster, baseline, etcd, shared etcd, consul, floor; "+
+			"and, only if it has the word secure, secure and secure etcd")
 	flag.IntVar(&o.rounds, "rounds", 3, "number of rounds")
+	flag.IntVar(&o.resting, "resting", 1000, "number of resting clients")
 	flag.DurationVar(&o.duration, "duration", 250*time.Millisecond, "time of a load in each sample")
 	flag.BoolVar(&o.growth, "growth", false, "measure growth instead; heartbeats run for 24 times -duration")
 	flag.BoolVar(&o.consulAPI, "consul-api", false,
@@ -239,24 +240,25 @@ func choose(o options) ([]*system, []group, error) {
 	systems, all := []*system{
 		musterSystem("Muster", filepath.Join(o.bin, "muster")),
 		musterSystem("baseline", o.baseline),
-		etcdSystem(filepath.Join(o.bin, "etcd")),
+		etcdSystem("etcd", filepath.Join(o.bin, "etcd"), nil),
 		sharedEtcdSystem(filepath.Join(o.bin, "etcd")),
 		consulSystem(consul),
 		floorSystem(filepath.Join(o.bin, "floor")),
-	}, groups(o.duration)
+	}, groups(o.duration, o.resting)
 	if o.consulAPI {
 		if consul == "" {
 			return nil, nil, errors.New("the consul binary was not found: add its directory to PATH")
 		}
 		systems, all = consulAPISystems(filepath.Join(o.bin, "muster"), consul), consulAPIGroups(o.duration)
 	}
+	if !o.consulAPI && strings.Contains(o.systems, "secure") {
+		// The ratios divide the first system by the others.
+		systems = slices.Insert(systems, 0,
+			secureSystem(filepath.Join(o.bin, "muster")), secureEtcdSystem(filepath.Join(o.bin, "etcd")))
+	}
 	systems = slices.DeleteFunc(systems, func(s *system) bool {
 		return s.binary == "" || !systemPattern.MatchString(s.name)
 	})
-	if secure := secureSystem(filepath.Join(o.bin, "muster")); !o.consulAPI && o.systems != "" &&
-		systemPattern.MatchString(secure.name) {
-		systems = slices.Insert(systems, 0, secure) // The ratios divide the first system by the others.
-	}
 
 	var selected []group
 	for _, g := range all {

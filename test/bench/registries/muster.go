@@ -18,7 +18,7 @@ import (
 // musterSystem starts a read replica at a host that is not one of the three of its cluster.
 func musterSystem(name, binary string, flags ...string) *system {
 	return &system{
-		name: name, binary: binary,
+		name: name, binary: binary, hasConsulAPI: true,
 		arguments: func(dir, host string, hosts []string) []string {
 			role := "--bootstrap-expect=3"
 			if !slices.Contains(hosts, host) {
@@ -32,6 +32,9 @@ func musterSystem(name, binary string, flags ...string) *system {
 		},
 		connect:    func(host string) (connection, error) { return musterConnection{newHTTPConnection(host)}, nil },
 		connectSDK: connectMusterSDK,
+		startResting: func(ctx context.Context, hosts []string, i instance) (restingClient, error) {
+			return startRestingMuster(ctx, client.Config{}, hosts, i)
+		},
 	}
 }
 
@@ -51,6 +54,15 @@ func (c musterConnection) register(ctx context.Context, i instance) error {
 		defer c.header.Del("Idempotency-Key")
 	}
 	return c.expect(ctx, http.MethodPut, musterPath(i), musterDocument(i), i.id())
+}
+
+func (c musterConnection) registerService(ctx context.Context, first int) error {
+	operations := make([]string, serviceSize)
+	for n := range operations {
+		operations[n] = `{"register":` + instance{number: first + n}.document() + "}"
+	}
+	last := instance{number: first + serviceSize - 1}
+	return c.expect(ctx, http.MethodPost, "/v1/batch", `{"operations":[`+strings.Join(operations, ",")+"]}", last.id())
 }
 
 func musterPath(i instance) string { return "/v1/services/" + i.service() + "/instances/" + i.id() }
@@ -85,11 +97,7 @@ func (c musterConnection) watch(ctx context.Context, service string) (func() ([]
 type musterSDK struct{ client *client.Client }
 
 func connectMusterSDK(hosts []string) (writer, error) {
-	config := client.Config{InOrder: true}
-	for _, host := range hosts {
-		config.Addrs = append(config.Addrs, host+clientPort)
-	}
-	c, err := client.New(config)
+	c, err := client.New(client.Config{Addrs: clientAddresses(hosts), InOrder: true})
 	return musterSDK{c}, err
 }
 

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -45,8 +46,11 @@ const (
 )
 
 // groups returns all rows. A load runs for d in each sample.
-func groups(d time.Duration) []group {
+func groups(d time.Duration, restingClients int) []group {
+	withClients := "three nodes with " + humanize.Comma(int64(restingClients)) + " resting clients"
 	return []group{
+		{rows: []row{{withClients, leases, cores, 1, resting(restingClients, startOwnClient)}}},
+		{rows: []row{{withClients + " of Consul's API", leases, cores, 1, resting(restingClients, startConsulClient)}}},
 		{rows: []row{
 			{"three idle nodes", state, cores, idleSamples, idle(12 * d)},
 			{"leader killed: next write at a follower", state, p50, killSamples, failover(syscall.SIGKILL, false)},
@@ -64,6 +68,9 @@ func groups(d time.Duration) []group {
 			{"discover, linearizable", state, rate, loadSamples, discovery(linearizable, serviceSize, d)},
 			{"one change to 5,000 watchers", state, p50, 1, fanOut(5000, 4*d)},
 		}},
+		{rows: []row{
+			{"register 100 instances in one request", batches, p50, loadSamples, batchRegistration(d)},
+		}},
 		{once: true, rows: []row{
 			{"memory, 10,000 instances", state, memory, 1, memoryWith(10_000, false)},
 			{"memory, 100,000 instances", state, memory, 1, memoryWith(100_000, false)},
@@ -74,7 +81,7 @@ func groups(d time.Duration) []group {
 	}
 }
 
-// idle measures a cluster without instances and clients for d.
+// idle measures the CPU time of a cluster for d, without giving it any work.
 func idle(d time.Duration) measurement {
 	return func(ctx context.Context, c *cluster) (result, error) {
 		began, cpu := time.Now(), c.cpuTime()
@@ -171,6 +178,17 @@ func registration(clients, role int, d time.Duration) measurement {
 			r := l.runFor(ctx, registerFrom(c.newService()), d)
 			c.used += int(l.started.Load())
 			return r
+		})
+	}
+}
+
+// batchRegistration has one client at the leader register a whole service with each request.
+func batchRegistration(d time.Duration) measurement {
+	return func(ctx context.Context, c *cluster) (result, error) {
+		return withLoad(ctx, c, 1, leader, func(l *load) result {
+			return l.runFor(ctx, func(ctx context.Context, node connection, _ int) error {
+				return node.(batchWriter).registerService(ctx, c.newService().number)
+			}, d)
 		})
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/client"
 )
 
 // secureSystem is Muster with --tls-dir. Its clients use HTTPS, and a token that may write the services. Only one of
@@ -53,5 +54,14 @@ func secureSystem(binary string) *system {
 		c.header.Set("Authorization", "Bearer "+s.token)
 		return musterConnection{c}, nil
 	}
+	s.startResting = func(ctx context.Context, hosts []string, i instance) (restingClient, error) {
+		return startRestingMuster(ctx, client.Config{CAFile: s.caFile, Token: s.token}, hosts, i)
+	}
 	return s
+}
+
+// secureEtcdSystem is etcd with TLS, but without authentication.
+func secureEtcdSystem(binary string) *system {
+	// Nobody has signed the certificates that the nodes create.
+	return etcdSystem("secure etcd", binary, &tls.Config{InsecureSkipVerify: true})
 }

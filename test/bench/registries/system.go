@@ -35,6 +35,11 @@ type system struct {
 	// connectSDK returns the system's own client for all nodes. It starts with the first, if it can.
 	connectSDK func(hosts []string) (writer, error)
 
+	// startResting starts a client for all nodes. If the client is not nil, it must be closed.
+	startResting func(ctx context.Context, hosts []string, i instance) (restingClient, error)
+
+	hasConsulAPI bool // Muster offers it at the same port
+
 	// tryTimeout limits a try to write after the leader was killed.
 	// Some systems don't respond to such a write for seconds.
 	tryTimeout time.Duration
@@ -57,6 +62,7 @@ const (
 	state
 	leases
 	sdk
+	batches
 )
 
 type writer interface {
@@ -78,6 +84,20 @@ type connection interface {
 
 	// watch returns when the watch is established. The function next waits for an event. The watch ends with ctx.
 	watch(ctx context.Context, service string) (next func() ([]byte, error), err error)
+}
+
+// batchWriter is a [connection] of a system that has batches.
+type batchWriter interface {
+	// registerService registers all instances of a service with one request, beginning with a number.
+	registerService(ctx context.Context, first int) error
+}
+
+// clientAddresses returns the addresses at which the nodes serve clients.
+func clientAddresses(hosts []string) (addresses []string) {
+	for _, host := range hosts {
+		addresses = append(addresses, host+clientPort)
+	}
+	return addresses
 }
 
 // query is a kind of discovery.
