@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// commitTimeout is the least time after which Raft sends an idle follower the commit index. With
-	// Raft's default of 50 ms, these messages take a quarter of the CPU time of an idle cluster.
-	commitTimeout = 500 * time.Millisecond
+	// commitTimeout is the least time after which Raft sends an idle follower the commit index. The
+	// notices make these messages unnecessary in most cases, and each wakes up two idle nodes.
+	commitTimeout = 2 * time.Second
 
 	// firstRepeatDelay is how long a follower has to accept a notice before it gets it again. The
 	// delay doubles up to commitTimeout, and then Raft's own message is due.

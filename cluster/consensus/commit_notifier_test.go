@@ -83,7 +83,7 @@ func TestIdleLeaderSendsNoNotices(t *testing.T) {
 		c, notices := startWithNotices(w)
 		c.others(c.leader())[0].stop() // It never accepts a notice.
 		c.leader().commit("a")
-		time.Sleep(2 * time.Second)
+		time.Sleep(2 * commitTimeout) // The repetitions have ended.
 		before := notices.sent.Load()
 		time.Sleep(10 * time.Second)
 		if sent := notices.sent.Load() - before; sent > 0 {

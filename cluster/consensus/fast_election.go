@@ -24,9 +24,8 @@ const callLeaderGone rpc.Method[leaderTerm, pollResponse] = "leader-gone"
 
 const (
 	// silenceTimeout is how long a leader may send nothing until it counts as gone, before the
-	// multiplier. Raft sends a heartbeat every 50 to 100 ms, so a leader survives a pause of 300
-	// ms.
-	silenceTimeout = 400 * time.Millisecond
+	// multiplier. The leader sends a heartbeat every 100 ms, so it survives a pause of 300 ms.
+	silenceTimeout = 410 * time.Millisecond
 
 	// pollTimeout is how long a poll waits for voters that are unresponsive or disagree, before the
 	// multiplier.

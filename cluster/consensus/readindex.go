@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -26,6 +27,9 @@ const (
 	// confirmTimeout limits how long the leader waits for the voters, before the multiplier.
 	confirmTimeout = time.Second
 
+	// spareVoterDelay is how long the leader asks only the voters that have confirmed it last time.
+	spareVoterDelay = 5 * time.Millisecond
+
 	defaultReadIndexInterval = 500 * time.Millisecond // see [Config.ReadIndexInterval]
 )
 
@@ -41,6 +45,7 @@ type reads struct {
 	rounds        *coalescer[confirmation] // for the reads on this node
 	leaderRounds  *coalescer[uint64]       // for [Node.LeaderIndex]
 	confirmations *coalescer[confirmation] // for all nodes that ask this leader
+	lastQuorum    []string                 // the Raft ids of the voters that confirmed the last of these rounds
 	freshness
 }
 
@@ -50,6 +55,7 @@ func (n *Node) initReads() {
 	n.reads.confirmations = newCoalescer(n.confirmAsLeader)
 	callTerm.Handle(n.peers, func(context.Context, rpc.None) (uint64, error) { return n.Term(), nil })
 	callReadIndex.Handle(n.peers, n.handleReadIndex)
+	callRecentIndex.Handle(n.peers, n.handleRecentIndex)
 	callLeaderIndex.Handle(n.peers, n.handleLeaderIndex)
 }
 
@@ -144,10 +150,16 @@ func (n *Node) handleLeaderIndex(context.Context, rpc.None) (uint64, error) {
 }
 
 func (n *Node) handleReadIndex(ctx context.Context, callerCommitted uint64) (confirmation, error) {
-	if callerCommitted < n.raft.CommitIndex() {
-		n.notifier.wake() // The caller waits for this index next. After a restart, it has had no notice.
-	}
+	n.notifyIfBehind(callerCommitted)
 	return n.awaitConfirmation(ctx)
+}
+
+// notifyIfBehind sends the commit index to a caller that will wait for it next. After a restart, that
+// node has had no notice.
+func (n *Node) notifyIfBehind(callerCommitted uint64) {
+	if callerCommitted < n.raft.CommitIndex() {
+		n.notifier.wake()
+	}
 }
 
 func (n *Node) awaitConfirmation(ctx context.Context) (confirmation, error) {
@@ -176,8 +188,7 @@ func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	if term == 0 {
 		return confirmation{}, fmt.Errorf("%w: this node is not the leader or is not ready yet", fault.ErrNoLeader)
 	}
-	committed := n.raft.CommitIndex()
-	command, err := n.lastCommand(committed)
+	position, err := n.position()
 	if err != nil {
 		return confirmation{}, err
 	}
@@ -190,7 +201,14 @@ func (n *Node) confirmAsLeader(ctx context.Context) (confirmation, error) {
 	if n.raft.CurrentTerm() != term {
 		return confirmation{}, fmt.Errorf("%w: this node lost leadership", fault.ErrNoLeader)
 	}
-	return confirmation{Command: command, Committed: committed}, nil
+	return position, nil
+}
+
+// position returns the position of this leader in its log, which nobody has confirmed yet.
+func (n *Node) position() (confirmation, error) {
+	committed := n.raft.CommitIndex()
+	command, err := n.lastCommand(committed)
+	return confirmation{Command: command, Committed: committed}, err
 }
 
 // lastCommand returns the index of the last command up to a committed entry. Entries of other types
@@ -213,9 +231,9 @@ func (n *Node) lastCommand(committed uint64) (uint64, error) {
 	return n.config.Machine.Applied(), nil
 }
 
-// confirmTerm asks all voters for their term, and returns nil when a majority is still in the given
+// confirmTerm asks the voters for their term, and returns nil when a majority is still in the given
 // term. A voter stores a higher term before it votes for another leader, so there was no other
-// leader then.
+// leader then. The majority of the last round gets a head start, which usually saves the other calls.
 //
 // VerifyLeader of raft v1.8.0 is not enough: it counts the responses of nonvoters, and responses to
 // heartbeats that were sent before the call. A leader that had been paused could confirm a stale
@@ -223,10 +241,23 @@ func (n *Node) lastCommand(committed uint64) (uint64, error) {
 func (n *Node) confirmTerm(ctx context.Context, term uint64) error {
 	voters := n.peers.Voters()
 	majority := len(voters)/2 + 1
+	first := n.reads.lastQuorum
+	agreed := make(chan string, len(voters))
 	confirmed := concurrent.AskEnough(ctx, voters, majority, func(ctx context.Context, id string) bool {
-		theirs, err := callTerm.Call(ctx, n.peers, id, rpc.None{})
-		return err == nil && theirs == term
+		isSpare := len(first) >= majority && !slices.Contains(first, id)
+		if isSpare && !concurrent.Sleep(ctx, spareVoterDelay) {
+			return false
+		}
+		if theirs, err := callTerm.Call(ctx, n.peers, id, rpc.None{}); err != nil || theirs != term {
+			return false
+		}
+		agreed <- id
+		return true
 	})
+	n.reads.lastQuorum = make([]string, min(confirmed, majority))
+	for i := range n.reads.lastQuorum {
+		n.reads.lastQuorum[i] = <-agreed
+	}
 	if confirmed < majority {
 		return fmt.Errorf("%w: only %d of %d voters confirmed this node's leadership",
 			fault.ErrNoLeader, confirmed, len(voters))

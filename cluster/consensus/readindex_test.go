@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -73,6 +74,41 @@ func TestIsolatedLeaderConfirmsNoReadIndex(t *testing.T) {
 			}
 			return err
 		})
+	})
+}
+
+func TestLeaderAsksOnlyAMajorityUntilOneOfThemFails(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c, calls := countingCluster(w)
+		c.commit("first")
+		leader := c.leader()
+		confirm := func() time.Duration {
+			t.Helper()
+			began := time.Now()
+			if err := leader.ConfirmLeadership(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			return time.Since(began)
+		}
+		time.Sleep(5 * time.Second)
+		calls.Store(0)
+		for range 10 {
+			confirm()
+		}
+		if calls.Load() != 20 {
+			t.Errorf("%d calls in 10 rounds, want those of the leader and one follower", calls.Load())
+		}
+
+		for _, n := range c.others(leader) {
+			if slices.Contains(leader.reads.lastQuorum, n.RaftID()) {
+				w.Disconnect(leader.config.Name, n.config.Name)
+			}
+		}
+		if first, next := confirm(), confirm(); first > 2*spareVoterDelay || next >= spareVoterDelay {
+			t.Errorf("two rounds without that follower took %s and %s, want one delay of %s",
+				first, next, spareVoterDelay)
+		}
 	})
 }
 

@@ -123,8 +123,13 @@ const (
 	// that were refused, such as the new address of a node that seemed to be alive at the old one.
 	pushPullInterval = 5 * time.Second
 
-	// leaveTimeout limits how long a stop waits until other nodes are told of it.
-	leaveTimeout = time.Second
+	// gossipInterval is how often a node passes news on. It wakes up for that even if there is none,
+	// which takes an eighth of the CPU time of an idle node at memberlist's default of 200 ms.
+	gossipInterval = 400 * time.Millisecond
+
+	// broadcastTimeout limits how long a node waits until others are told of its cluster or its stop.
+	// The first of them pass the news on.
+	broadcastTimeout = gossipInterval + 50*time.Millisecond
 )
 
 var errGossipStopped = errors.New("gossip is not running on this node")
@@ -184,6 +189,7 @@ func (g *Gossip) open(advertised netip.AddrPort) error {
 	// Memberlist accepts a new address of a node only this long after the node was declared dead.
 	config.DeadNodeReclaimTime = time.Second
 	config.PushPullInterval = pushPullInterval
+	config.GossipInterval = gossipInterval
 
 	var err error
 	if config.BindAddr, config.BindPort, err = resolveAddress(g.config.Listen); err != nil {
@@ -205,7 +211,7 @@ func (g *Gossip) open(advertised netip.AddrPort) error {
 	return nil
 }
 
-// SetCluster tells the other nodes that this one is a member of a cluster. It takes up to 1 s.
+// SetCluster tells the other nodes that this one is a member of a cluster. It takes up to 450 ms.
 func (g *Gossip) SetCluster(clusterID string) {
 	g.starting.Lock()
 	g.mu.Lock()
@@ -217,7 +223,7 @@ func (g *Gossip) SetCluster(clusterID string) {
 
 	// An earlier start has set the list by now, and a later start reads the new metadata.
 	if list := g.list.Load(); list != nil {
-		if err := list.UpdateNode(time.Second); err != nil {
+		if err := list.UpdateNode(broadcastTimeout); err != nil {
 			g.log.Debug("failed to broadcast updated node metadata", "error", err)
 		}
 	}
@@ -318,7 +324,7 @@ func (g *Gossip) leave() error {
 	if list == nil {
 		return nil
 	}
-	if err := list.Leave(leaveTimeout); err != nil {
+	if err := list.Leave(broadcastTimeout); err != nil {
 		g.log.Debug("failed to broadcast leave message", "error", err)
 	}
 	return list.Shutdown()

@@ -85,9 +85,13 @@ func Receive[T any](ctx context.Context, from <-chan T) bool {
 //
 // Loops that wait for it wake their process together. In an idle process, waking up costs more CPU
 // time than what the loops do.
-func AlignedDelay(interval time.Duration) time.Duration {
+func AlignedDelay(interval time.Duration) time.Duration { return Align(interval, interval) }
+
+// Align shortens a delay by less than step, so that it ends when the wall clock shows a multiple of
+// step. The delay must be at least step.
+func Align(delay, step time.Duration) time.Duration {
 	now := time.Now()
-	return now.Truncate(interval).Add(interval).Sub(now)
+	return now.Add(delay).Truncate(step).Sub(now)
 }
 
 // SleepAligned is like [Sleep] for the result of [AlignedDelay].

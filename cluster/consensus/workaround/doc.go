@@ -31,4 +31,5 @@ package workaround
 //	slow_link_deadlines.go          a large message always times out on a slow link
 //	election_timeouts.go    634     a brief pause on the leader triggers an election
 //	commit_notices.go               a commit notification occupies the connection that a heartbeat needs
+//	heartbeat_schedule.go           an idle leader wakes up at random times for each follower
 //	resign.go                       a leader whose heartbeats succeed cannot step down without a successor

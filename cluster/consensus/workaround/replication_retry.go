@@ -22,6 +22,9 @@ func (t *Transport) AppendEntries(
 	id raft.ServerID, address raft.ServerAddress,
 	request *raft.AppendEntriesRequest, response *raft.AppendEntriesResponse,
 ) error {
+	if isHeartbeat(request) {
+		t.awaitHeartbeat(id)
+	}
 	// Raft reads the entries of a request one by one. If this node has lost its leadership
 	// meanwhile, the next leader may have replaced some of them. The receiver would take the
 	// mixture for one log.
@@ -32,8 +35,7 @@ func (t *Transport) AppendEntries(
 		return raft.ErrNotLeader
 	}
 	if isHeartbeat(request) {
-		// A heartbeat is not retried, so that Raft reports each failure to its observers.
-		return t.NetworkTransport.AppendEntries(id, address, request, response)
+		return t.sendHeartbeat(id, address, request, response)
 	}
 	return t.retry(id, address, request, response)
 }

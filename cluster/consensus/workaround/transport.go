@@ -44,6 +44,7 @@ type Transport struct {
 	raft    *raft.Raft    // set by Start
 	started chan struct{} // closed by Start
 
+	schedule     *heartbeatSchedule
 	candidacy    candidacy
 	resignedTerm atomic.Uint64 // see [Transport.Resign]
 
@@ -62,6 +63,7 @@ func NewTransport(c Config) *Transport {
 		config:     c,
 		notices:    newSendingTransport(c),
 		started:    make(chan struct{}),
+		schedule:   newHeartbeatSchedule(),
 		heartbeats: make(chan raft.RPC, 1),
 		snapshots:  make(chan raft.RPC),
 		toRaft:     make(chan raft.RPC),
@@ -86,6 +88,7 @@ func (t *Transport) Start(r *raft.Raft) {
 	close(t.started)
 	t.NetworkTransport.SetHeartbeatHandler(t.handleHeartbeat)
 	t.running.Go(t.receive)
+	t.running.Go(t.skipPauses)
 }
 
 // Close implements [raft.WithClose]. It can be called more than once.
