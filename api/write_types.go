@@ -167,3 +167,11 @@ type HeartbeatResponse struct {
 	// It is set only if the request had reports.
 	NextReport registry.Duration `json:"next_report,omitempty"`
 }
+
+// A node needs less CPU time for heartbeats that arrive together. So the SDK renews a lease of at
+// least MinAlignedTTL when the wall clock shows a multiple of HeartbeatStep. Nothing else depends on
+// the clocks being right.
+const (
+	HeartbeatStep = 500 * time.Millisecond
+	MinAlignedTTL = 10 * time.Second
+)

@@ -43,6 +43,16 @@ func newRetryDelays(ttl time.Duration) backoff.Backoff {
 	return backoff.New(min(interval/4, maxFirstRetry), interval).WithJitter(0.1)
 }
 
+// nextHeartbeat returns the delay after a successful heartbeat. That of a long lease ends at the
+// nearest multiple of [api.HeartbeatStep].
+func nextHeartbeat(ttl time.Duration) time.Duration {
+	delay := jitter(ttl / heartbeatsPerTTL)
+	if ttl < api.MinAlignedTTL {
+		return delay
+	}
+	return concurrent.Align(delay+api.HeartbeatStep/2, api.HeartbeatStep)
+}
+
 // lease asks for the heartbeats of one successful registration. The next registration has a new
 // lease, so a late response about the old document reaches nobody. A lease is immutable.
 type lease struct {
@@ -117,7 +127,7 @@ func (h *heartbeats) run(ttl time.Duration) {
 		if err := h.renew(leases, requestTimeout(ttl)); err != nil {
 			delay = retryDelays.Next()
 		} else {
-			delay = jitter(interval)
+			delay = nextHeartbeat(ttl)
 			retryDelays.Reset()
 		}
 	}

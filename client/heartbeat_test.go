@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/musterhq/muster/api"
 )
 
 const beat = DefaultTTL / heartbeatsPerTTL
@@ -32,6 +34,41 @@ func TestThreeHeartbeatsPerTTL(t *testing.T) {
 			t.Errorf("calls after Close: %v, want no error and no further request", err)
 		}
 	})
+}
+
+// Nodes delay the heartbeats of other clients. The SDK would take that delay for an overload.
+func TestHeartbeatsOfLongLeasesAreAlignedAndNameTheirCluster(t *testing.T) {
+	for ttl, wantAligned := range map[time.Duration]bool{api.MinAlignedTTL: true, api.MinAlignedTTL / 2: false} {
+		withRegistry(t, 1, func(t *testing.T, f *faultyNetwork, c *Client) {
+			mustRegister(t, c, payments("p1"), WithTTL(ttl))
+			time.Sleep(ttl)
+			count, aligned := 0, 0
+			f.set(func() {
+				f.onRequest = func(call *http.Request, _ string) error {
+					if call.URL.Path != api.PathHeartbeats {
+						return nil
+					}
+					if call.Header.Get(api.HeaderCluster) == "" {
+						t.Error("a heartbeat does not name its cluster")
+					}
+					f.set(func() {
+						count++
+						if now := time.Now(); now.Equal(now.Truncate(api.HeartbeatStep)) {
+							aligned++
+						}
+					})
+					return nil
+				}
+			})
+			time.Sleep(20 * ttl)
+			f.set(func() {
+				if f.onRequest = nil; count < 54 || count > 66 || (aligned == count) != wantAligned {
+					t.Errorf("TTL %s: %d of %d heartbeats are aligned, want 54 to 66, and all aligned: %t",
+						ttl, aligned, count, wantAligned)
+				}
+			})
+		})
+	}
 }
 
 func TestOutageCausesNoMoreHeartbeatsThanUsual(t *testing.T) {

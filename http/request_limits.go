@@ -82,8 +82,20 @@ func (h *handler) admit(w *response, r *nethttp.Request, rt route) (err error) {
 		_, _ = io.Copy(io.Discard, r.Body)
 	} else if w.conn.counted != nil {
 		w.conn.counted.Admitted()
+		if mayWaitForOthers(r) {
+			w.caller.Pause = w.conn.counted.Pause()
+		}
 	}
 	return err
+}
+
+// mayWaitForOthers reports whether the node may delay a request to batch it with other heartbeats.
+//
+// Muster's own clients, which name their cluster, take a late response as a sign of overload, and
+// align their heartbeats themselves. The pauses of a load balancer's connection say nothing about
+// the client.
+func mayWaitForOthers(r *nethttp.Request) bool {
+	return r.Header[api.HeaderCluster] == nil && r.Header["X-Forwarded-For"] == nil
 }
 
 // isHeartbeat reports whether the requests of a route count in the separate limits for heartbeats.

@@ -365,6 +365,9 @@ func TestWatchSendsBookmarks(t *testing.T) {
 			if took := time.Since(start); took > bookmarkInterval || took < bookmarkInterval*2/3 {
 				t.Fatalf("a bookmark came after %s; want %s to %s", took, bookmarkInterval*2/3, bookmarkInterval)
 			}
+			if now := time.Now(); !now.Equal(now.Truncate(api.HeartbeatStep)) {
+				t.Fatalf("a bookmark came at %s; want a multiple of %s", now, api.HeartbeatStep)
+			}
 		}
 		n.node.advance(9)
 		w.want(`bookmark 9 {"index":9,"age":"7ms"}`)

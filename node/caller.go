@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/x509"
 	"strings"
+	"time"
 	"unicode"
 
 	"go.opentelemetry.io/otel/trace"
@@ -20,6 +21,10 @@ type Caller struct {
 	Address   string // the source IP address
 	UserAgent string // as the caller has sent it
 	Call      string // the front end's name for the request, for logs
+
+	// Pause is how long the connection was idle before this request. A heartbeat waits for others
+	// only after a long pause. It is 0 if the request must not wait.
+	Pause time.Duration
 
 	Span trace.Span // of the request; nil unless [Node.StartSpan] has started one
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/api/callreport"
@@ -107,6 +108,9 @@ func (n *Node) renew(
 	if err := n.confirmToken(ctx, caller); err != nil {
 		return response, err
 	}
+	if caller.Pause > 0 {
+		delayHeartbeat(ctx, caller, n.shortestTTL(heartbeats))
+	}
 	err = n.limits.heartbeats.toLeader(ctx, caller, len(heartbeats), func() (err error) {
 		response, err = n.heartbeats.Send(ctx, heartbeats)
 		return err
@@ -141,6 +145,7 @@ func (n *Node) renewCheck(
 		return result, false, nil
 	}
 
+	delayHeartbeat(ctx, caller, time.Duration(check.TTL))
 	err = n.limits.heartbeats.toLeader(ctx, caller, 1, func() (err error) {
 		renewed, err = n.heartbeats.SendReport(ctx, report)
 		return err

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/musterhq/muster/api"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/node/timeline"
 	"github.com/musterhq/muster/node/watch"
 	"github.com/musterhq/muster/store/catalog"
@@ -18,7 +19,6 @@ import (
 
 const (
 	// bookmarkInterval is the longest time between two events of a watch.
-	// Bookmarks come 1 to 3 s earlier, at random.
 	bookmarkInterval = 15 * time.Second
 
 	// refreshesPerBookmark is how often a watch reads the state between two bookmarks even without
@@ -30,6 +30,13 @@ const (
 	updateInterval = 20 * time.Millisecond
 	updateBurst    = 10
 )
+
+// nextRefresh returns the delay until a watch reads the state without a notification. It is random,
+// so that watches that began together drift apart, and ends when the node wakes up for heartbeats.
+func nextRefresh() time.Duration {
+	const longest = bookmarkInterval / refreshesPerBookmark
+	return concurrent.Align(longest-time.Second+rand.N(time.Second), api.HeartbeatStep)
+}
 
 // Send delivers events to the caller of a watch, and may block until the caller reads them. Without
 // events, it tells the caller that the watch is open.
@@ -59,9 +66,8 @@ func (w *Watch) Run(ctx context.Context, send Send, waitInQueue func()) error {
 		return err
 	}
 
-	bookmarkPeriod := bookmarkInterval - time.Second - rand.N(2*time.Second)
-	ticker := time.NewTicker(bookmarkPeriod / refreshesPerBookmark)
-	defer ticker.Stop()
+	refresh := time.NewTimer(nextRefresh())
+	defer refresh.Stop()
 	var ackRequested <-chan struct{}
 	if w.ack != nil {
 		ackRequested = w.ack.Notify()
@@ -81,7 +87,8 @@ func (w *Watch) Run(ctx context.Context, send Send, waitInQueue func()) error {
 			if !limiter.Allow() {
 				_ = limiter.Wait(ctx) // The next select notices that ctx has ended.
 			}
-		case <-ticker.C:
+		case <-refresh.C:
+			refresh.Reset(nextRefresh())
 			if err := w.node.MissesWrites(); err != nil {
 				// If the watch stayed open, it would send no changes, and its caller would not look
 				// for another node.

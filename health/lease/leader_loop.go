@@ -140,8 +140,6 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 	m.lessor.promote(term)
 	running.Go(func() { m.takeOver(ctx, term) })
 
-	ticker := time.NewTicker(Tick)
-	defer ticker.Stop()
 	for m.cluster.ReadyTerm() == term {
 		for range maxDueBatches {
 			dueTerm, ops := m.lessor.due(maxOperations)
@@ -156,12 +154,12 @@ func (m *Manager) lead(ctx context.Context, term uint64) {
 			running.Go(func() { m.watchForwarder(ctx, node) })
 		}
 
-		tick := ticker.C
+		tick := Tick
 		if m.lessor.isEmpty() {
-			tick = time.After(concurrent.AlignedDelay(idleTick))
+			tick = idleTick
 		}
 		select {
-		case <-tick:
+		case <-time.After(concurrent.AlignedDelay(tick)):
 		case <-m.lessor.gotFirstLease:
 		case r := <-m.revivals:
 			running.Go(func() { m.commit(ctx, r.term, r.ops) })

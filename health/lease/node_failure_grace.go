@@ -82,7 +82,7 @@ func (m *Manager) watchForwarder(ctx context.Context, node string) {
 	responded := false
 	for m.ping(ctx, node) {
 		responded = true
-		if !concurrent.Sleep(ctx, pingInterval) {
+		if !concurrent.SleepAligned(ctx, pingInterval) {
 			return
 		}
 	}

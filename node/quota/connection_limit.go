@@ -206,8 +206,9 @@ type Conn struct {
 
 	mu       sync.Mutex
 	idle     bool
-	since    time.Time // of the last change of idle
-	received int       // bytes since the last call of SetIdle
+	since    time.Time     // of the last change of idle
+	pause    time.Duration // see [Conn.Pause]
+	received int           // bytes since the last call of SetIdle
 	header   Reservation
 }
 
@@ -219,8 +220,11 @@ func (c *Conn) Context() context.Context { return c.ctx }
 // SetIdle tells whether the connection waits for a request.
 // It is no longer idle when the headers of a request are complete.
 func (c *Conn) SetIdle(idle bool) {
-	c.used.Store(true)
+	wasUsed := c.used.Swap(true)
 	c.mu.Lock()
+	if wasUsed && !idle {
+		c.pause = time.Since(c.since)
+	}
 	// A pipelined request was already in a buffer.
 	// No Read was needed for it, so it has not waited in the queues yet.
 	pipelined := !idle && c.received == 0
@@ -234,6 +238,13 @@ func (c *Conn) SetIdle(idle bool) {
 	if pipelined {
 		c.wait(0)
 	}
+}
+
+// Pause returns how long the connection was idle before its current request, or 0 for its first one.
+func (c *Conn) Pause() time.Duration {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.pause
 }
 
 // Read implements [net.Conn]. It closes the connection if its client has reserved too much memory
