@@ -8,6 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/cluster/rpc"
 	"github.com/musterhq/muster/internal/concurrent"
@@ -157,6 +159,21 @@ func TestRecentIndexIsAsOldAsItsHeartbeats(t *testing.T) {
 		follower.refresh(t.Context())
 		if age, _ := follower.Age(); age < 60*time.Millisecond || age > 70*time.Millisecond {
 			t.Errorf("the age is %s, want the 60 ms since the last heartbeat", age)
+		}
+	})
+}
+
+func TestRunningNodeNoticesThatItIsAheadOfItsLeader(t *testing.T) {
+	t.Parallel()
+	simulate(t, func(t *testing.T, w *testNetwork) {
+		c := w.startCluster(3)
+		index := c.commit("first")
+		follower := c.others(c.leader())[0]
+		time.Sleep(5 * time.Second)
+		follower.machine.ApplyBatch([]*raft.Log{{Index: index + 100, Term: follower.Term()}})
+		follower.refresh(t.Context())
+		if _, ok := follower.Age(); ok || follower.Diverged() == nil {
+			t.Errorf("the age is known: %t, and the error is %v; want a node that has diverged", ok, follower.Diverged())
 		}
 	})
 }

@@ -81,12 +81,16 @@ func TestHeartbeatsToAllFollowersAreSentTogether(t *testing.T) {
 func TestLeaderStepsDownIfAHeartbeatMeetsALaterTerm(t *testing.T) {
 	simulate(t, func(t *testing.T, w testNetwork) {
 		leader, _, third := w.startCluster()
-		later := heartbeatRecorder{term: leader.CurrentTerm() + 1}
+		term, began := leader.CurrentTerm(), time.Now()
+		later := heartbeatRecorder{term: term + 1}
 		later.replace(w, third, n3)
-		for began := time.Now(); leader.State() == raft.Leader; time.Sleep(time.Millisecond) {
+		for ; leader.State() == raft.Leader; time.Sleep(time.Millisecond) {
 			if time.Since(began) > 5*time.Second {
 				t.Fatal("the node is still the leader")
 			}
+		}
+		if accepted := leader.transport.AcceptedSince(term, []string{n3}, 1); accepted.After(began) {
+			t.Errorf("the heartbeat of %s counts as accepted, want only those before %s", accepted, began)
 		}
 	})
 }
