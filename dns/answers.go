@@ -3,7 +3,6 @@ package dns
 import (
 	"context"
 	"iter"
-	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"strings"
@@ -11,12 +10,13 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/musterhq/muster/node"
-	"github.com/musterhq/muster/registry"
 )
 
-// minRecordBytes is the size of the smallest record in a message: an A record with a compressed
-// name.
-const minRecordBytes = 16
+// The least sizes of records in a message, where their names are compressed.
+const (
+	minRecordBytes = 16 // of an A record, which is the smallest
+	srvBytes       = 19 // of an SRV record without the text of its target, which is never compressed
+)
 
 // maxNames limits the names that one query looks up: the name in the question, and the targets of
 // aliases and SRV records. Each lookup may have to read a large service.
@@ -28,7 +28,7 @@ type lookup struct {
 	name         name
 	server       *Server
 	reply        *dns.Msg
-	limit        int      // one more record than the answer has room for
+	room         int      // at least the bytes that are left in the message; negative if it is too long
 	names        int      // how many names were looked up
 	targets      []string // the SRV targets of instances whose address is a host name
 }
@@ -37,7 +37,7 @@ type lookup struct {
 // caller must truncate the reply.
 func (s *Server) answer(ctx context.Context, caller node.Caller, reply *dns.Msg, size int) {
 	q := reply.Question[0]
-	l := lookup{Question: q, server: s, reply: reply, limit: size/minRecordBytes + 1}
+	l := lookup{Question: q, server: s, reply: reply, room: size}
 	isZoneTransfer := q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR
 	supported := q.Qclass == dns.ClassINET && !isZoneTransfer
 	if !l.setName(q.Name) || !supported {
@@ -94,15 +94,18 @@ func (l *lookup) resolve(view node.View) int {
 // addTargets adds the addresses of the SRV targets that are services or hosts of this server, as
 // additional records.
 func (l *lookup) addTargets(view node.View) {
+	if len(l.targets) == 0 || l.room < 0 {
+		return
+	}
 	target := lookup{
 		Qtype:  dns.TypeANY,
 		server: l.server,
-		limit:  l.limit,
 		names:  l.names,
 	}
 	var records []dns.RR
 	for _, name := range l.targets {
 		target.reply = new(dns.Msg)
+		target.room = l.room
 		if target.setName(name) && target.resolve(view) == dns.RcodeSuccess {
 			records = append(records, target.reply.Answer...)
 		}
@@ -139,7 +142,7 @@ func (l *lookup) find(view node.View) int {
 		if _, err := view.ServiceIndex(l.name.subject); err != nil {
 			return dns.RcodeRefused
 		}
-		exists = l.addService(hosts, hosts.InService(l.name.subject))
+		exists = l.addService(hosts)
 	}
 	if !exists {
 		return dns.RcodeNameError
@@ -147,19 +150,14 @@ func (l *lookup) find(view node.View) int {
 	return dns.RcodeSuccess
 }
 
-// wants reports whether the question asks for records of a type.
-func (l *lookup) wants(recordType uint16) bool {
-	return l.Qtype == recordType || l.Qtype == dns.TypeANY
-}
-
 // addZone adds the records of the zone itself.
 // A name server is named after its address, so that every caller can resolve it.
 func (l *lookup) addZone() {
-	if l.wants(dns.TypeSOA) {
+	if asksFor(l.Qtype, dns.TypeSOA) {
 		l.reply.Answer = append(l.reply.Answer, l.soa())
 	}
 	for _, address := range l.server.node.NameServers() {
-		if ip, err := netip.ParseAddr(address); err == nil && l.wants(dns.TypeNS) {
+		if ip, err := netip.ParseAddr(address); err == nil && asksFor(l.Qtype, dns.TypeNS) {
 			target := addressName(ip, l.name.zone)
 			l.reply.Answer = append(l.reply.Answer, &dns.NS{Hdr: l.header(l.Name, dns.TypeNS), Ns: target})
 			l.reply.Extra = append(l.reply.Extra, l.addressRecord(target, ip))
@@ -168,95 +166,86 @@ func (l *lookup) addZone() {
 }
 
 // addService adds the records of the instances that a discovery returns, in a random order.
-// It reports whether the name exists. A resolver that gets NXDOMAIN for a name takes all names below
-// it to be missing too (RFC 8020).
-func (l *lookup) addService(hosts node.Hosts, all iter.Seq[*registry.Instance]) bool {
-	instances, isParent := l.name.selectInstances(all)
-	if len(instances) == 0 {
-		return isParent
-	}
-	rand.Shuffle(len(instances), func(a, b int) { instances[a], instances[b] = instances[b], instances[a] })
-
+// It reports whether the name exists.
+func (l *lookup) addService(hosts node.Hosts) bool {
+	by := selector{tag: l.name.tag, port: l.name.port, questionType: l.Qtype}
+	selected := cachedSelection(hosts, l.name.subject, by)
+	most := min(l.room/minRecordBytes+1, len(selected.all))
+	l.reply.Answer = slices.Grow(l.reply.Answer, most)
 	if l.Qtype == dns.TypeSRV {
-		l.addSRV(hosts, instances)
-		return true
+		l.addSRV(hosts, selected.draw(most))
+		return selected.exists
 	}
-	addresses := make([]string, 0, 16)
-	for _, i := range instances {
-		addresses = append(addresses, i.Address)
+	for e := range selected.draw(most) {
+		if !l.addAddress(e.address) {
+			break
+		}
 	}
-	l.addAddresses(addresses...)
-	return true
+	return selected.exists
 }
 
-// addAddresses adds one record for each distinct IP address of the type that the question asks for.
-// An address may also be a host name, which needs an alias (CNAME). DNS allows only one alias for a
-// name, and no addresses beside it. So a host name is added only if there is no IP address of any
-// type.
+// addAddresses adds the records for distinct IP addresses or host names, as far as they answer the
+// question.
 func (l *lookup) addAddresses(addresses ...string) {
-	seen := map[netip.Addr]bool{}
-	alias := ""
-	for _, address := range addresses {
-		ip, err := netip.ParseAddr(address)
-		if err != nil {
-			alias = address
-			continue
+	for _, address := range keepAnswers(addresses, func(a string) string { return a }, l.Qtype) {
+		if !l.addAddress(address) {
+			break
 		}
-		recordType := dns.TypeAAAA
-		if ip.Is4() {
-			recordType = dns.TypeA
-		}
-		if l.wants(recordType) && !seen[ip] {
-			l.reply.Answer = append(l.reply.Answer, l.addressRecord(l.Name, ip))
-		}
-		seen[ip] = true
-		if len(l.reply.Answer) == l.limit {
-			return
-		}
-	}
-
-	if len(seen) > 0 || alias == "" {
-		return
-	}
-	switch l.Qtype {
-	case dns.TypeA, dns.TypeAAAA, dns.TypeCNAME, dns.TypeANY:
-		record := &dns.CNAME{Hdr: l.header(l.Name, dns.TypeCNAME), Target: dns.Fqdn(alias)}
-		l.reply.Answer = append(l.reply.Answer, record)
 	}
 }
 
-// addSRV adds a record for each address and port, and the addresses of their targets.
-func (l *lookup) addSRV(hosts node.Hosts, instances []*registry.Instance) {
-	scale := hosts.ScaleOf(l.name.subject)
-	ports := map[string][]int{} // by address
-	for _, i := range instances {
-		if slices.Contains(ports[i.Address], i.Port) {
-			continue
-		}
+// addAddress adds the record for an IP address or a host name, and reports whether another may
+// follow. DNS allows only one alias for a name.
+func (l *lookup) addAddress(address string) (hasRoom bool) {
+	if ip, err := netip.ParseAddr(address); err == nil {
+		return l.addAnswer(l.addressRecord(l.Name, ip), minRecordBytes)
+	}
+	alias := &dns.CNAME{Hdr: l.header(l.Name, dns.TypeCNAME), Target: dns.Fqdn(address)}
+	l.reply.Answer = append(l.reply.Answer, alias)
+	return false
+}
 
-		isNewAddress := ports[i.Address] == nil
-		target := dns.Fqdn(i.Address)
-		if ip, err := netip.ParseAddr(i.Address); err == nil {
-			target = addressName(ip, l.name.zone)
-			if isNewAddress {
-				l.reply.Extra = append(l.reply.Extra, l.addressRecord(target, ip))
-			}
-		} else if isNewAddress {
-			l.targets = append(l.targets, target)
+// addSRV adds a record for each endpoint, and the addresses of their targets.
+func (l *lookup) addSRV(hosts node.Hosts, endpoints iter.Seq[endpoint]) {
+	targets := map[string]string{} // by address
+	for e := range endpoints {
+		target := targets[e.address]
+		if target == "" {
+			target = l.newTarget(e.address)
+			targets[e.address] = target
 		}
-
-		ports[i.Address] = append(ports[i.Address], i.Port)
-		l.reply.Answer = append(l.reply.Answer, &dns.SRV{
+		record := &dns.SRV{
 			Hdr:      l.header(l.Name, dns.TypeSRV),
 			Priority: 1,
-			Weight:   uint16(hosts.WeightOf(scale.Apply(i))),
-			Port:     uint16(i.Port),
+			Weight:   hosts.CurrentWeight(e.weights),
+			Port:     e.port,
 			Target:   target,
-		})
-		if len(l.reply.Answer) == l.limit {
+		}
+		if !l.addAnswer(record, srvBytes+len(target)) {
 			return
 		}
 	}
+}
+
+// newTarget returns the SRV target for an address. It adds an IP address as an additional record,
+// and leaves a host name to [lookup.addTargets].
+func (l *lookup) newTarget(address string) (target string) {
+	if ip, err := netip.ParseAddr(address); err == nil {
+		target = addressName(ip, l.name.zone)
+		l.reply.Extra = append(l.reply.Extra, l.addressRecord(target, ip))
+	} else {
+		target = dns.Fqdn(address)
+		l.targets = append(l.targets, target)
+	}
+	return target
+}
+
+// addAnswer adds a record that takes at least some bytes, and reports whether it may fit. It adds
+// the record in any case, because a reply is marked as truncated when it loses a record.
+func (l *lookup) addAnswer(record dns.RR, bytes int) (hasRoom bool) {
+	l.reply.Answer = append(l.reply.Answer, record)
+	l.room -= bytes
+	return l.room >= 0
 }
 
 func (l *lookup) addressRecord(owner string, ip netip.Addr) dns.RR {

@@ -49,12 +49,18 @@ type failingWriter struct{}
 
 func (failingWriter) Write(line []byte) (int, error) { panic(string(line)) }
 
-func (f fixture) register(i registry.Instance) {
+func (f fixture) propose(c fsm.Command) fsm.Result {
 	f.Helper()
-	write := fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}}}
-	if _, err := f.member.Propose(f.Context(), write); err != nil {
+	result, err := f.member.Propose(f.Context(), c)
+	if err != nil {
 		f.Fatal(err)
 	}
+	return result
+}
+
+func (f fixture) register(i registry.Instance) {
+	f.Helper()
+	f.propose(fsm.Write{Operations: []operation.Operation{operation.Register{Instance: i.Normalize()}}})
 }
 
 func (f fixture) exchange(network string, query *dns.Msg) *dns.Msg {
@@ -173,14 +179,6 @@ func TestQualifiedNamesAndTheirParents(t *testing.T) {
 
 func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
 	f := newFixture(t)
-	propose := func(c fsm.Command) fsm.Result {
-		t.Helper()
-		result, err := f.member.Propose(t.Context(), c)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return result
-	}
 	register := func(version string, checks ...registry.Check) {
 		f.register(registry.Instance{
 			Service: "web", Address: "10.0.0." + version, Port: 80,
@@ -190,12 +188,12 @@ func TestCanaryIsListedFromItsSecondStepUntilItIsRejected(t *testing.T) {
 	const query = "web.service.muster. A"
 	register("1")
 	policy := registry.Policy{Service: "web", AutoRollout: new(registry.Duration(time.Hour))}
-	enabledAt := propose(fsm.PolicyChange{Policy: policy}).Index
+	enabledAt := f.propose(fsm.PolicyChange{Policy: policy}).Index
 	register("2")
 	f.want(query, "NOERROR, 10.0.0.1")
-	propose(fsm.DecideRollout{Service: "web", ID: enabledAt + 1, State: registry.RolloutRunning})
+	f.propose(fsm.DecideRollout{Service: "web", ID: enabledAt + 1, State: registry.RolloutRunning})
 	f.want(query, "NOERROR, 10.0.0.1, 10.0.0.2")
-	propose(fsm.RolloutChange{Service: "web", Version: "2", Action: api.RolloutAbort})
+	f.propose(fsm.RolloutChange{Service: "web", Version: "2", Action: api.RolloutAbort})
 	f.want(query, "NOERROR, 10.0.0.1")
 	register("1", registry.Check{Type: registry.CheckTCP}) // It is unhealthy until its check passes.
 	f.want(query, "NOERROR, 10.0.0.2")

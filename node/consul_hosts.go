@@ -207,6 +207,15 @@ func (h Hosts) InService(name string) iter.Seq[*registry.Instance] {
 	return h.instancesOf(slices.Values(services), name == MembersService)
 }
 
+// VersionOf returns the version of a service that alone decides what [Hosts.InService] yields. It is
+// nil if the service has no instances, may not be read, or is [MembersService].
+func (h Hosts) VersionOf(name string) *catalog.Service {
+	if name == MembersService || !h.view.mayRead(name) {
+		return nil
+	}
+	return h.view.state.Service(name)
+}
+
 // ScaleOf returns the scale for the weights of a service.
 func (h Hosts) ScaleOf(name string) weight.Scale {
 	if s := h.view.state.Service(name); s != nil {
@@ -252,21 +261,6 @@ func (h Hosts) instanceOf(m *MemberHost) *registry.Instance {
 	follow := operation.FollowHost{Record: state.HostRecord(m.HostKey), MaintenanceFor: state.MaintenanceFor}
 	i, _ = follow.Next(i, registry.Revision{Index: 1}) // can't fail
 	return i
-}
-
-// WeightOf returns the weight of an instance. An instance of Consul's API has its warning weight
-// while a check of the instance or of its host warns.
-func (h Hosts) WeightOf(i *registry.Instance) int {
-	warns := func(i *registry.Instance) bool {
-		return i != nil && slices.ContainsFunc(i.Checks, func(c registry.Check) bool { return c.Warns() })
-	}
-	if i.Consul == nil {
-		return i.Weight
-	}
-	if warns(i) || warns(h.Of(i).Record) {
-		return i.Consul.WarningWeight
-	}
-	return i.Weight
 }
 
 // HasTags reports whether an instance has all tags, ignoring case.
