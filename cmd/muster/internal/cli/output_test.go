@@ -38,7 +38,7 @@ func TestYAMLMeansTheSameInVersion11(t *testing.T) {
 	}
 	for text, want := range tests {
 		var got strings.Builder
-		if err := writeYAML(&got, []byte(text)); err != nil || got.String() != want+"\n" {
+		if err := Encode(&got, FormatYAML, json.RawMessage(text)); err != nil || got.String() != want+"\n" {
 			t.Errorf("%s: got %q and %v, want %s", text, got.String(), err, want)
 		}
 	}
