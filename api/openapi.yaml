@@ -1957,7 +1957,8 @@ components:
         failing:
           type: boolean
           description: >-
-            A caller's last two tries failed, or its only try did. In a response, this also means that the instance is still in discovery.
+            A caller's last two tries failed, or its only try did. In a response, this also means that the instance is still in discovery,
+            and has been healthy ever since.
         successes:
           type: integer
           format: int64

@@ -40,10 +40,7 @@ func (n *Node) Calls(ctx context.Context, caller Caller, service string, window 
 
 	state := n.state()
 	window = max(window, n.callMonitor.ShortestWindow(state.Len()))
-	list := n.callMonitor.Calls(ctx, service, window, func(service, id string) bool {
-		// Callers name an instance as failing until a try succeeds, but an idle one gets no tries.
-		return condition.Receives(state, service, id)
-	})
+	list := n.callMonitor.Calls(ctx, service, window, condition.InRotation(state))
 
 	list.Calls = slices.DeleteFunc(list.Calls, func(c api.CallSummary) bool {
 		return !n.maySeeCall(caller, c.From, c.To)

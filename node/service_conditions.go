@@ -21,14 +21,14 @@ func (v View) Conditions(ctx context.Context, q condition.Query) (list api.Condi
 
 	instances := v.state.Len()
 	window := max(callreport.RecentWindow, n.callMonitor.ShortestWindow(instances))
-	receives := func(service, id string) bool { return condition.Receives(v.state, service, id) }
+	inRotation := condition.InRotation(v.state)
 	counted := n.incidents.Recent()
 	evidence := condition.Evidence{
 		State:             v.state,
 		Age:               v.Age,
 		Losses:            n.machine.Losses(condition.Matters),
 		LatestFailover:    n.machine.LatestFailover,
-		Reports:           n.callMonitor.Failures(ctx, window, condition.WithoutHeartbeats(v.state), receives),
+		Reports:           n.callMonitor.Failures(ctx, window, condition.WithoutHeartbeats(v.state), inRotation),
 		ReportInterval:    n.callMonitor.NextReport(instances),
 		Window:            window,
 		Counted:           counted.Failing,

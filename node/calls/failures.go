@@ -48,7 +48,7 @@ type Called struct {
 
 // Failures describes the services that have had failed calls or tries within a window, and the
 // other services that are named. Its cost depends on these services, and not on those that work.
-func (m *Monitor) Failures(ctx context.Context, window time.Duration, others []string, receives Discoverable) Failures {
+func (m *Monitor) Failures(ctx context.Context, window time.Duration, others []string, inRotation InRotation) Failures {
 	result := Failures{Services: map[string]*Called{}}
 	nodes := maps.Clone(m.cluster.NodeNames())
 	maps.DeleteFunc(nodes, func(raftID, _ string) bool {
@@ -86,7 +86,7 @@ func (m *Monitor) Failures(ctx context.Context, window time.Duration, others []s
 	}
 	byService := mergeByService(ask(q))
 	for _, service := range services {
-		if called := describeCalled(service, byService[service], receives); called.Calls > 0 {
+		if called := describeCalled(service, byService[service], inRotation); called.Calls > 0 {
 			result.Services[service] = called
 		}
 	}
@@ -94,7 +94,7 @@ func (m *Monitor) Failures(ctx context.Context, window time.Duration, others []s
 	return result
 }
 
-func describeCalled(service string, byKind map[kind][]*total, receives Discoverable) *Called {
+func describeCalled(service string, byKind map[kind][]*total, inRotation InRotation) *Called {
 	var calls, failedTries total
 	for _, t := range byKind[kindCalls] {
 		calls.merge(t)
@@ -113,7 +113,7 @@ func describeCalled(service string, byKind map[kind][]*total, receives Discovera
 		FirstFailure: failedTries.Oldest,
 	}
 	if calls.Count > 0 {
-		c.Tries = summarizeService(service, calls.stats(0), byKind, receives)
+		c.Tries = summarizeService(service, calls.stats(0), byKind, inRotation)
 	}
 	return c
 }

@@ -87,12 +87,12 @@ func (m *Monitor) Report(client string, reports []api.CallReport, instances int)
 // Calls returns the calls from and to a service that were reported to any node within a window, or
 // all calls if the name is empty.
 func (m *Monitor) Calls(
-	ctx context.Context, service string, window time.Duration, discoverable Discoverable,
+	ctx context.Context, service string, window time.Duration, inRotation InRotation,
 ) api.CallList {
 	q := query{Service: service, Window: window}
 	local := func() ([]*total, error) { return m.calls.totals(q), nil }
 	responses, missing := askAll(ctx, m, callCalls, q, local)
-	list := summarize(q, slices.Concat(slices.Collect(maps.Values(responses))...), discoverable)
+	list := summarize(q, slices.Concat(slices.Collect(maps.Values(responses))...), inRotation)
 	list.MissingNodes = missing
 	for _, name := range slices.Sorted(maps.Keys(responses)) {
 		if slices.ContainsFunc(responses[name], (*total).isDropped) {

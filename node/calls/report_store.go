@@ -131,6 +131,7 @@ type record struct {
 	// Only records of kindInstance have these fields.
 	cause        string
 	failingUntil time.Time
+	failedBy     time.Time // the tries for which callers name the instance as failing ended by then
 }
 
 func (r *record) size() int {
@@ -162,6 +163,17 @@ func (r *record) addPart(start time.Time, part *slot) {
 		}
 	}
 	r.slots = append(r.slots, new(*part))
+}
+
+// noteFailingTries updates failedBy for a report that names an instance as failing. A caller repeats
+// that without new tries until one succeeds, so the failures can be much older than the report.
+func (r *record) noteFailingTries(i api.InstanceFailures, now time.Time, period time.Duration) {
+	switch {
+	case i.FailedTries > 0:
+		r.failedBy = now
+	case r.failedBy.IsZero(): // They were reported to another node.
+		r.failedBy = now.Add(-period)
+	}
 }
 
 // store holds the reports that one node has received, for display. It drops records if they exceed
@@ -241,6 +253,7 @@ func (s *store) addReport(client string, report api.CallReport) {
 			// If the instance keeps failing, the next report says so again. That report comes
 			// within two periods, because the interval of a client at most doubles.
 			r.failingUntil = later(r.failingUntil, now.Add(2*period+reportDelay))
+			r.noteFailingTries(i, now, period)
 		}
 	}
 }
@@ -341,6 +354,9 @@ func (s *store) totals(q query) (totals []*total) {
 			continue
 		}
 		t := &total{key: r.key, Newest: q.Window, Cause: r.cause, Failing: now.Before(r.failingUntil)}
+		if t.Failing {
+			t.FailingAge = now.Sub(r.failedBy)
+		}
 		for _, part := range r.slots {
 			if age := now.Sub(part.End); age < q.Window {
 				t.noteFailure(part.Failed, age)

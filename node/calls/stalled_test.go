@@ -13,7 +13,7 @@ import (
 func TestOnlyRolloutsCountStalledTries(t *testing.T) {
 	withReader(t, func(c *readerTest) {
 		summary := func() api.CallList {
-			return c.local.Calls(c.t.Context(), "", time.Minute, func(_, _ string) bool { return true })
+			return c.local.Calls(c.t.Context(), "", time.Minute, anyInstance)
 		}
 		stalled := api.TryReport{Version: "2", Result: api.ResultCanceled, Count: 3, Policy: 7, Stalled: true}
 		for range 2 { // The service has other reports only the second time.

@@ -27,6 +27,10 @@ type total struct {
 	// Only totals of kindInstance have these fields.
 	Cause   string `json:"cause,omitempty"`
 	Failing bool   `json:"failing,omitempty"`
+
+	// FailingAge is the least age of the tries that make the instance Failing. It is 0 from a node of
+	// release 0.1.
+	FailingAge time.Duration `json:"failing_age,omitempty"`
 }
 
 func (t *total) isDropped() bool { return t.Kind == kindDropped }
@@ -40,7 +44,11 @@ func (t *total) merge(other *total) {
 	t.add(&other.sum, 1)
 	t.Oldest = max(t.Oldest, other.Oldest)
 	t.Newest = min(t.Newest, other.Newest)
-	t.Failing = t.Failing || other.Failing
+	hasNewerFailures := !t.Failing || other.FailingAge < t.FailingAge
+	if other.Failing && hasNewerFailures {
+		t.Failing = true
+		t.FailingAge = other.FailingAge
+	}
 }
 
 // noteFailure updates LastFailure for a part that is about to be added.
@@ -80,8 +88,8 @@ func rounded(x float64) float64 {
 // edge of a window can divide a report. A part of a try then counts as a whole try.
 func whole(count float64) uint64 { return uint64(math.Ceil(count - 1e-3)) }
 
-// Discoverable reports whether discovery returns an instance.
-type Discoverable func(service, id string) bool
+// InRotation reports whether an instance receives traffic, and has been healthy since a time.
+type InRotation func(service, id string, since time.Time) bool
 
 // mergeByService merges the totals that several nodes have for the same key, and groups them by the
 // called service.
@@ -103,7 +111,7 @@ func mergeByService(totals []*total) map[string]map[kind][]*total {
 }
 
 // summarize merges the totals that the nodes have returned for a query.
-func summarize(q query, totals []*total, discoverable Discoverable) api.CallList {
+func summarize(q query, totals []*total, inRotation InRotation) api.CallList {
 	byService := mergeByService(totals)
 	list := api.CallList{Window: q.Window.String(), Calls: []api.CallSummary{}, Services: []api.ServiceCalls{}}
 	for _, service := range slices.Sorted(maps.Keys(byService)) {
@@ -122,7 +130,7 @@ func summarize(q query, totals []*total, discoverable Discoverable) api.CallList
 		}
 
 		if q.names(service) && calls.Count > 0 {
-			list.Services = append(list.Services, summarizeService(service, calls.stats(rate), byKind, discoverable))
+			list.Services = append(list.Services, summarizeService(service, calls.stats(rate), byKind, inRotation))
 		}
 	}
 	slices.SortFunc(list.Calls, func(a, b api.CallSummary) int {
@@ -132,14 +140,14 @@ func summarize(q query, totals []*total, discoverable Discoverable) api.CallList
 }
 
 func summarizeService(
-	service string, stats api.CallStats, byKind map[kind][]*total, discoverable Discoverable,
+	service string, stats api.CallStats, byKind map[kind][]*total, inRotation InRotation,
 ) api.ServiceCalls {
 	return api.ServiceCalls{
 		Service:   service,
 		CallStats: stats,
 		Results:   countResults(byKind[kindTries]),
 		Versions:  summarizeVersions(byKind[kindTries]),
-		Instances: summarizeInstances(byKind[kindInstance], discoverable),
+		Instances: summarizeInstances(byKind[kindInstance], inRotation),
 	}
 }
 
@@ -211,12 +219,12 @@ func summarizeVersions(tries []*total) []api.VersionTries {
 	return versions
 }
 
-func summarizeInstances(totals []*total, discoverable Discoverable) []api.InstanceFailures {
+func summarizeInstances(totals []*total, inRotation InRotation) []api.InstanceFailures {
 	instances := []api.InstanceFailures{}
 	for _, t := range totals {
-		// An instance that has left discovery gets no more tries, so its callers keep reporting it
-		// as failing. Therefore only a discoverable instance counts as failing.
-		failing := t.Failing && discoverable(t.Service, t.Name)
+		// Callers name an instance as failing until a try succeeds. That says nothing about one that
+		// gets no tries, or that has recovered or been replaced since the failures.
+		failing := t.Failing && inRotation(t.Service, t.Name, time.Now().Add(-t.FailingAge))
 		i := api.InstanceFailures{
 			ID:                       t.Name,
 			FailedTries:              whole(t.Failed),

@@ -20,6 +20,8 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
+func anyInstance(_, _ string, _ time.Time) bool { return true }
+
 // caller counts calls to payments, and reports them to a monitor.
 type caller struct {
 	t       *testing.T
@@ -51,7 +53,7 @@ func (c *caller) run(d time.Duration) api.ServiceCalls {
 		c.monitor.Report("client", reports, 0)
 	}
 	return c.monitor.Calls(c.t.Context(), "", callreport.RecentWindow,
-		func(_, id string) bool { return id != c.gone }).Services[0]
+		func(_, id string, _ time.Time) bool { return id != c.gone }).Services[0]
 }
 
 func TestSummaryOfAService(t *testing.T) {
@@ -148,12 +150,33 @@ func TestTotalsOfNodesAreMerged(t *testing.T) {
 	encoded, _ := json.Marshal(totals)
 	totals = nil
 	_ = json.Unmarshal(encoded, &totals)
-	got := summarize(query{Window: callreport.Window}, totals,
-		func(_, _ string) bool { return true }).Services[0].Instances
+	got := summarize(query{Window: callreport.Window}, totals, anyInstance).Services[0].Instances
 	if want := []api.InstanceFailures{
 		{ID: "a1", FailedTries: 4, Cause: "timeout", Failing: true},
 	}; !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestLatestFailuresOfAllNodesDecideWhetherAnInstanceIsFailing(t *testing.T) {
+	healthyForAMinute := func(_, _ string, since time.Time) bool { return time.Since(since) < time.Minute }
+	failedAgo := func(age time.Duration) total { return total{Failing: true, FailingAge: age} }
+	for _, test := range []struct {
+		nodes []total
+		want  bool
+	}{
+		{[]total{failedAgo(time.Hour), failedAgo(time.Second)}, true},
+		{[]total{failedAgo(time.Second), failedAgo(time.Hour)}, true},
+		{[]total{{}, failedAgo(time.Hour), {}}, false},
+		{[]total{failedAgo(time.Hour), failedAgo(0)}, true}, // A node of release 0.1 sends no age.
+	} {
+		merged := test.nodes[0]
+		for _, other := range test.nodes[1:] {
+			merged.merge(&other)
+		}
+		if got := summarizeInstances([]*total{&merged}, healthyForAMinute); (len(got) > 0) != test.want {
+			t.Errorf("got %+v from %+v, want failing: %t", got, test.nodes, test.want)
+		}
 	}
 }
 
@@ -174,7 +197,7 @@ func TestReportsOfManyVersionsStayValid(t *testing.T) {
 	m := NewMonitor(singleNode{})
 	m.Report("client", []api.CallReport{r}, 0)
 	if got := m.Calls(t.Context(), "", callreport.Window,
-		func(_, _ string) bool { return true }).Services[0].Versions; len(got) != maxVersions {
+		anyInstance).Services[0].Versions; len(got) != maxVersions {
 		t.Errorf("the summary has %d versions, want %d", len(got), maxVersions)
 	}
 	requests := traffic.Requests(slices.Repeat([]api.CallReport{r}, 100))

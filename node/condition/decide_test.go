@@ -245,6 +245,50 @@ func TestFailuresThatRetriesHide(t *testing.T) {
 	})
 }
 
+// A caller names an instance as failing until a try succeeds, even if the process has long been gone.
+func TestFailuresFromBeforeARecoveryDoNotCount(t *testing.T) {
+	failing := func(failedTries uint64) api.CallReport {
+		r := calls("web", "shop", 100, 0)
+		r.Instances = []api.InstanceFailures{{ID: "b", FailedTries: failedTries, Cause: "timeout", Failing: true}}
+		return r
+	}
+	const degraded = "degraded instance_failing: b is failing with timeout"
+	for name, comeBack := range map[string]func(*cluster){
+		"new process": func(c *cluster) {
+			c.end("shop", "b", nil)
+			c.register("shop", "b")
+		},
+		"healthy again": func(c *cluster) {
+			c.setHealth("shop", "b", registry.Unhealthy)
+			c.setHealth("shop", "b", registry.Healthy)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, func(c *cluster) {
+				repeatWithoutTries := func(want string) {
+					c.Helper()
+					for range 2 * time.Minute / interval {
+						time.Sleep(interval)
+						c.report(failing(0))
+					}
+					c.want("shop", want)
+				}
+				c.register("shop", "a")
+				c.register("shop", "b")
+				c.report(failing(2))
+				repeatWithoutTries(degraded)
+
+				comeBack(c)
+				c.want("shop", "working")
+				repeatWithoutTries("working")
+
+				c.report(failing(1))
+				c.want("shop", degraded)
+			})
+		})
+	}
+}
+
 func TestCalledServiceWithoutInstances(t *testing.T) {
 	withCluster(t, func(c *cluster) {
 		c.report(calls("web", "shop", 10, 10), calls("web", "stock", 10, 0))

@@ -10,6 +10,7 @@ import (
 	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/internal/registry/sitecopy"
 	"github.com/musterhq/muster/internal/registry/weight"
+	"github.com/musterhq/muster/node/calls"
 	"github.com/musterhq/muster/registry"
 	"github.com/musterhq/muster/store/catalog"
 )
@@ -208,10 +209,16 @@ func filter(instances []*registry.Instance, keep func(*registry.Instance) bool) 
 	return kept
 }
 
-// Receives reports whether an instance gets traffic. The service need not exist.
-func Receives(state *catalog.State, service, id string) bool {
-	s := state.Service(service)
-	return s != nil && rosterOf(s).receives(s.Get(id))
+// InRotation returns the [calls.InRotation] for a state.
+func InRotation(state *catalog.State) calls.InRotation {
+	return func(service, id string, since time.Time) bool {
+		s := state.Service(service)
+		if s == nil {
+			return false
+		}
+		i := s.Get(id)
+		return rosterOf(s).receives(i) && !i.StatusSince.Time().After(since)
+	}
 }
 
 // WithoutHeartbeats returns the services whose condition depends on their successful calls, and not

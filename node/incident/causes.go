@@ -24,7 +24,7 @@ func (d *Detector) addCauses(ctx context.Context, records []history.Incident, wi
 	}
 
 	state := d.Machine.Catalog().State()
-	anyInstance := func(_, _ string) bool { return true }
+	anyInstance := func(_, _ string, _ time.Time) bool { return true }
 	for _, calls := range d.Calls.Calls(ctx, "", window, anyInstance).Services {
 		incident := beginnings[calls.Service]
 		if incident == nil {
