@@ -91,13 +91,17 @@ func encodeServiceMetrics(
 		"Number of nodes that did not respond to the request for call statistics.")
 
 	missing.add(float64(len(calls.MissingNodes)))
+	healthy := label("status", "healthy")
+	unhealthy := label("status", "unhealthy")
+	unknown := label("status", "unknown")
+	maintenance := label("status", "maintenance")
 	for _, s := range services {
 		name := registry.FoldName(s.Name)
 		service := label("service", name)
-		instances.add(float64(s.Healthy), service, label("status", "healthy"))
-		instances.add(float64(s.Unhealthy), service, label("status", "unhealthy"))
-		instances.add(float64(s.Unknown), service, label("status", "unknown"))
-		instances.add(float64(s.Maintenance), service, label("status", "maintenance"))
+		instances.add(float64(s.Healthy), service, healthy)
+		instances.add(float64(s.Unhealthy), service, unhealthy)
+		instances.add(float64(s.Unknown), service, unknown)
+		instances.add(float64(s.Maintenance), service, maintenance)
 		for _, from := range s.ServedFrom {
 			servedFrom.add(float64(from.Since.Time().Unix()), service, label("site", from.Site))
 		}
