@@ -50,7 +50,9 @@ func groups(d time.Duration, restingClients int) []group {
 	withClients := "three nodes with " + humanize.Comma(int64(restingClients)) + " resting clients"
 	return []group{
 		{rows: []row{{withClients, leases, cores, 1, resting(restingClients, startOwnClient)}}},
-		{rows: []row{{withClients + " of Consul's API", leases, cores, 1, resting(restingClients, startConsulClient)}}},
+		{once: true, rows: []row{
+			{withClients + " of Consul's API", leases, cores, 1, resting(restingClients, startConsulClient)},
+		}},
 		{rows: []row{
 			{"three idle nodes", state, cores, idleSamples, idle(12 * d)},
 			{"leader killed: next write at a follower", state, p50, killSamples, failover(syscall.SIGKILL, false)},
