@@ -173,7 +173,7 @@ func TestRunningNodeNoticesThatItIsAheadOfItsLeader(t *testing.T) {
 		follower.machine.ApplyBatch([]*raft.Log{{Index: index + 100, Term: follower.Term()}})
 		follower.refresh(t.Context())
 		if _, ok := follower.Age(); ok || follower.Diverged() == nil {
-			t.Errorf("the age is known: %t, and the error is %v; want a node that has diverged", ok, follower.Diverged())
+			t.Errorf("age known: %t, error: %v; want a node that has diverged", ok, follower.Diverged())
 		}
 	})
 }
