@@ -204,7 +204,7 @@ func (c *cache) dropUnused() {
 			s.state = unused
 			c.requestReopen()
 		}
-		if s.data == nil || len(s.data.snapshot.Instances) == 0 {
+		if s.data == nil || len(s.data.instances) == 0 {
 			delete(c.services, name)
 		}
 	}

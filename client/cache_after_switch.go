@@ -51,7 +51,7 @@ func (c *cache) hasMoreHealthy(list []api.ServiceSummary) bool {
 	}
 	for name, s := range c.services {
 		hasFallback := s.isOnStream() && s.data != nil
-		if hasFallback && len(s.data.healthy) > healthy[name] {
+		if hasFallback && s.data.healthy > healthy[name] {
 			return true
 		}
 	}

@@ -22,16 +22,16 @@ func (d *serviceData) afterSnapshot(snapshot *serviceData, position uint64) *ser
 	if !wasReplaced || snapshot.isKnownAt(position) {
 		return snapshot
 	}
-	hasLease := func(i registry.Instance) bool { return i.Lease != nil }
-	instances := slices.DeleteFunc(slices.Clone(d.snapshot.Instances), hasLease)
+	hasLease := func(i *registry.Instance) bool { return i.Lease != nil }
+	instances := slices.DeleteFunc(slices.Clone(d.instances), hasLease)
 	if len(instances) == 0 {
 		return snapshot
 	}
 	policy := snapshot.policy
-	if snapshot.snapshot.Policy == nil {
+	if snapshot.policy.decoded == nil {
 		policy = d.policy // It was lost together with the instances.
 	}
-	kept := newServiceData(d.snapshot.Service, snapshot.snapshot.Index, instances, policy)
+	kept := newServiceData(d.service, snapshot.index, instances, policy)
 	kept.cluster = d.cluster
 	kept.reported = snapshot
 	return kept
@@ -52,8 +52,8 @@ func shareHistory(a, b string) bool {
 // tombstone, which the last instance has left behind. A policy also causes a tombstone, but proves
 // nothing, because operators may apply their policies before they register the instances.
 func (d *serviceData) isKnownAt(position uint64) bool {
-	hadInstances := d.snapshot.Index < position && d.snapshot.Policy == nil
-	return len(d.snapshot.Instances) > 0 || hadInstances
+	hadInstances := d.index < position && d.policy.decoded == nil
+	return len(d.instances) > 0 || hadInstances
 }
 
 // logKeptInstances logs when the client begins or ends to keep the instances of a service.
@@ -79,5 +79,5 @@ func (c *cache) countKept(service string) int {
 	if !hasData || !s.data.isKept() {
 		return 0
 	}
-	return len(s.data.snapshot.Instances)
+	return len(s.data.instances)
 }

@@ -116,7 +116,7 @@ func (r *replacement) wantPolicy(retries int) {
 	r.Helper()
 	time.Sleep(time.Second)
 	got := 0
-	if policy := r.caller.cache.get("payments").snapshot.Policy; policy != nil {
+	if policy := r.caller.cache.get("payments").policy.decoded; policy != nil {
 		got = *policy.Retries
 	}
 	if got != retries {

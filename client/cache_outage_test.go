@@ -155,7 +155,7 @@ func TestUnusedServicesCostTheNodesNothing(t *testing.T) {
 
 func TestLimitRemovesTheLeastRecentlyUsedService(t *testing.T) {
 	c := newCache(time.Minute, nil)
-	instances := []registry.Instance{{ID: "i1"}}
+	instances := []*registry.Instance{{ID: "i1"}}
 	for n := range maxServices {
 		age := time.Duration(n) * time.Hour
 		saved := savedService{Service: fmt.Sprint("s", n), Instances: instances, VerifiedAt: time.Now().Add(-age)}

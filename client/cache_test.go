@@ -24,7 +24,7 @@ func knownOf(index uint64, ids ...string) *serviceData {
 	for _, id := range ids {
 		instances = append(instances, &registry.Instance{Service: "payments", ID: id, Status: registry.Healthy})
 	}
-	return newServiceData("payments", index, valuesOf(instances), receivedPolicy{})
+	return newServiceData("payments", index, instances, receivedPolicy{})
 }
 
 func TestCallersGetTheirOwnSlices(t *testing.T) {
@@ -207,7 +207,7 @@ func (o *observed) look() {
 			)
 		}
 		o.seen[name] = t.position.Index
-		if got, want := described(e.data.snapshot.Instances), o.at(name, t.position.Index); !slices.Equal(got, want) {
+		if got, want := described(valuesOf(e.data.instances)), o.at(name, t.position.Index); !slices.Equal(got, want) {
 			o.wrong = append(o.wrong, fmt.Errorf("%s at %d has %v, want %v", name, t.position.Index, got, want))
 		}
 	}

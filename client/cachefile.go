@@ -38,14 +38,14 @@ type savedCache struct {
 }
 
 type savedService struct {
-	Service    string              `json:"service"`
-	Index      uint64              `json:"index"` // of the service
-	Instances  []registry.Instance `json:"instances"`
-	Policy     json.RawMessage     `json:"policy"`      // null for none
-	Cluster    string              `json:"cluster"`     // of the stream
-	StateIndex uint64              `json:"state_index"` // the position of the stream
-	VerifiedAt time.Time           `json:"verified_at"`
-	Origin     string              `json:"origin,omitempty"` // the cluster of the instances; default: Cluster
+	Service    string               `json:"service"`
+	Index      uint64               `json:"index"` // of the service
+	Instances  []*registry.Instance `json:"instances"`
+	Policy     json.RawMessage      `json:"policy"`      // null for none
+	Cluster    string               `json:"cluster"`     // of the stream
+	StateIndex uint64               `json:"state_index"` // the position of the stream
+	VerifiedAt time.Time            `json:"verified_at"`
+	Origin     string               `json:"origin,omitempty"` // the cluster of the instances; default: Cluster
 }
 
 // loadCacheFile loads the cache file. An invalid file is ignored.
@@ -93,7 +93,7 @@ func readCacheFile(path string) (*savedCache, error) {
 		return nil, fmt.Errorf("corrupted file: %w", err)
 	}
 	for _, s := range services {
-		if slices.ContainsFunc(s.Instances, func(i registry.Instance) bool { return i.ID == "" }) {
+		if slices.ContainsFunc(s.Instances, func(i *registry.Instance) bool { return i == nil || i.ID == "" }) {
 			return nil, fmt.Errorf("corrupted file: an instance of service %q has no ID", s.Service)
 		}
 	}
@@ -126,8 +126,8 @@ func (c *cache) saved() savedCache {
 		if s.data != nil {
 			services = append(services, savedService{
 				Service:    s.name,
-				Index:      s.data.snapshot.Index,
-				Instances:  s.data.snapshot.Instances,
+				Index:      s.data.index,
+				Instances:  s.data.instances,
 				Policy:     s.data.policy.encoded,
 				Cluster:    c.position.Cluster,
 				StateIndex: c.position.Index,

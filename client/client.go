@@ -13,6 +13,7 @@ import (
 	"github.com/musterhq/muster/api/apiclient"
 	"github.com/musterhq/muster/api/fault"
 	"github.com/musterhq/muster/auth"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/internal/span"
 	"github.com/musterhq/muster/lb"
@@ -79,6 +80,7 @@ const (
 // normally needs only one.
 type Client struct {
 	apiOwner
+	listSharer
 
 	config        Config
 	calls         *apiclient.Client
@@ -94,8 +96,11 @@ type Client struct {
 	running sync.WaitGroup
 }
 
-// apiOwner keeps the name of the embedded field unexported.
-type apiOwner = apiclient.Owner
+// These aliases keep the names of the embedded fields unexported.
+type (
+	apiOwner   = apiclient.Owner
+	listSharer = roster.Sharer
+)
 
 var _ lb.Source = (*Client)(nil)
 
@@ -135,6 +140,7 @@ func New(config Config) (*Client, error) {
 		ctx:      ctx,
 		stop:     stop,
 	}
+	c.listSharer = roster.NewSharer(c, c.watchShared)
 	c.registrations = newRegistrations(c)
 	stream := newStream(c)
 	if config.CacheFile != "" {

@@ -54,7 +54,7 @@ func (c *Client) discoverSlowly(ctx context.Context, service string) (_ []regist
 
 	data, err := c.awaitData(ctx, service)
 	if errors.Is(err, ErrTooManyServices) || errors.Is(err, ErrUnreachable) {
-		var instances []registry.Instance
+		var instances []*registry.Instance
 		instances, err = c.askNode(ctx, service, apiclient.Query{Status: registry.StatusAny})
 		data = newServiceData(service, 0, instances, receivedPolicy{})
 	}
@@ -88,7 +88,7 @@ func (c *Client) awaitData(ctx context.Context, service string) (*serviceData, e
 }
 
 // askNode reads instances from a node. Later reads from the cache are not older.
-func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query) ([]registry.Instance, error) {
+func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query) ([]*registry.Instance, error) {
 	response, err := apiclient.Retry(ctx, c.calls, apiclient.Discover(service, q))
 	if errors.Is(err, registry.ErrServiceNotFound) {
 		c.cache.requireEmpty(service, response.Cluster, response.Index)
@@ -97,7 +97,7 @@ func (c *Client) askNode(ctx context.Context, service string, q apiclient.Query)
 		return nil, err
 	}
 	c.cache.require(service, response.Cluster, response.Body.Index)
-	return valuesOf(response.Body.Instances), nil
+	return response.Body.Instances, nil
 }
 
 // Age returns the time since the cached data for a service was last confirmed to be current. The
@@ -158,7 +158,7 @@ func (c *Client) DiscoverWith(ctx context.Context, service string, options ...Re
 	if len(instances) == 0 && q.Status == "" {
 		return nil, fmt.Errorf("%w: service %q", registry.ErrNoHealthyInstances, service)
 	}
-	return instances, nil
+	return valuesOf(instances), nil
 }
 
 func valuesOf(instances []*registry.Instance) []registry.Instance {

@@ -163,7 +163,7 @@ func TestInvalidResponsesDoNotEmptyTheCache(t *testing.T) {
 		p1.Status = registry.Healthy
 		c.cache.load(
 			savedService{
-				Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1", Instances: []registry.Instance{p1},
+				Service: "payments", Index: 7, StateIndex: 9, Cluster: "C1", Instances: []*registry.Instance{&p1},
 			},
 			receivedPolicy{},
 		)

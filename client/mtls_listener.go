@@ -82,7 +82,7 @@ func CallerAt(local net.Addr) string { return mtls.CallerAt(local) }
 // A change is acknowledged when it has taken effect.
 func (c *Client) followRules(ctx context.Context, server *mtls.Server) {
 	for ctx.Err() == nil {
-		for snapshot, err := range c.Watch(ctx, c.config.Identity) {
+		for snapshot, err := range c.watchShared(ctx, c.config.Identity) {
 			switch {
 			case err == nil:
 				server.SetRules(snapshot.Policy.AccessRules())

@@ -23,7 +23,7 @@ func (c *cache) require(service, cluster string, index uint64) {
 	if c.position.Known && c.position.Cluster != cluster {
 		index = math.MaxUint64 // The client has switched to another cluster, which only a new stream reaches.
 	}
-	hasThisVersion := s.data != nil && s.data.snapshot.Index == index
+	hasThisVersion := s.data != nil && s.data.index == index
 	if !hasThisVersion && !c.hasReached(s, index) {
 		s.required = max(s.required, index)
 	}
@@ -34,7 +34,7 @@ func (c *cache) requireEmpty(service, cluster string, index uint64) {
 	c.mu.Lock()
 	s := c.services[service]
 	isStreamed := s != nil && s.state == streamed
-	agrees := isStreamed && len(s.data.inRegistry().snapshot.Instances) == 0
+	agrees := isStreamed && len(s.data.inRegistry().instances) == 0
 	c.mu.Unlock()
 	if !agrees {
 		c.require(service, cluster, index)

@@ -116,5 +116,5 @@ func (c *cache) lacksChange(service string, index uint64, isEmpty bool) bool {
 	if s == nil || s.state != streamed || c.hasReached(s, index) {
 		return false
 	}
-	return !isEmpty || len(s.data.inRegistry().snapshot.Instances) > 0
+	return !isEmpty || len(s.data.inRegistry().instances) > 0
 }

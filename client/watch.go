@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -44,15 +45,26 @@ import (
 //
 // If a node fails, the watch continues on another node without missing changes.
 func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
+	return watchAs(ctx, c, service, (*serviceData).copySnapshot)
+}
+
+// watchShared is [Client.Watch] for [roster.Watch].
+func (c *Client) watchShared(ctx context.Context, service string) iter.Seq2[roster.Snapshot, error] {
+	return watchAs(ctx, c, service, (*serviceData).shareSnapshot)
+}
+
+// watchAs implements [Client.Watch] for a type of snapshot.
+func watchAs[S any](ctx context.Context, c *Client, service string, convert func(*serviceData) S) iter.Seq2[S, error] {
 	service = registry.FoldName(service)
-	return func(yield func(registry.Snapshot, error) bool) {
+	return func(yield func(S, error) bool) {
+		var none S
 		if err := c.checkRead(service); err != nil {
-			yield(registry.Snapshot{}, err)
+			yield(none, err)
 			return
 		}
 		w, err := c.cache.addWatcher(service)
 		if err != nil {
-			yield(registry.Snapshot{}, err)
+			yield(none, err)
 			return
 		}
 		defer c.cache.removeWatcher(w)
@@ -61,9 +73,9 @@ func (c *Client) Watch(ctx context.Context, service string) iter.Seq2[registry.S
 			if ctx.Err() != nil {
 				return
 			}
-			var snapshot registry.Snapshot
+			snapshot := none
 			if data != nil {
-				snapshot = data.copySnapshot()
+				snapshot = convert(data)
 			}
 			if !yield(snapshot, err) || errors.Is(err, ErrClosed) {
 				return

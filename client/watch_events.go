@@ -48,7 +48,7 @@ func (s *stream) decodeEvent(raw api.Event) (e event, err error) {
 		return e, errors.New("instance list contains null")
 	}
 	if e.kind == api.EventSnapshot {
-		e.snapshot = newServiceData(e.Service, e.Index, valuesOf(e.Instances), s.policies.decode(e.Service, e.Policy))
+		e.snapshot = newServiceData(e.Service, e.Index, e.Instances, s.policies.decode(e.Service, e.Policy))
 	}
 	return e, nil
 }
@@ -138,7 +138,7 @@ func (c *cache) replaceData(s *cachedService, data *serviceData) {
 		}
 		isSameHistory := old.epoch == data.epoch && old.cluster == data.inRegistry().cluster
 		if isSameHistory { // Nodes can name different indexes for a service that is gone.
-			data.snapshot.Index = max(data.snapshot.Index, old.snapshot.Index)
+			data.index = max(data.index, old.index)
 		}
 	}
 	s.data = data

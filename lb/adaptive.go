@@ -48,28 +48,21 @@ const (
 
 // adaptive first draws an endpoint by weight, so that a weight is a share of the calls. Then it
 // compares that endpoint with others of the same weight, and chooses the one with the lowest cost.
-type adaptive struct {
-	shares
-	byWeight map[float64][]*endpoint
-}
+type adaptive struct{ shares }
 
-func newAdaptive(_ *serviceState, _ poolKey, endpoints []*endpoint) picker {
-	a := &adaptive{shares: newShares(endpoints), byWeight: map[float64][]*endpoint{}}
-	for _, e := range endpoints {
-		a.byWeight[e.weight()] = append(a.byWeight[e.weight()], e)
-	}
-	return a
+func newAdaptive(_ *serviceState, _ poolKey, set *endpointSet) picker {
+	return &adaptive{newShares(set)}
 }
 
 func (a *adaptive) pick(q Query, now time.Duration) *endpoint {
-	if len(a.byWeight) == 1 {
+	if len(a.classes) == 1 {
 		return lowestCost(a.endpoints, q, now)
 	}
 	drawn := a.drawReliable(q.Tried, now)
 	if drawn == nil || drawn.isDown(now) { // If it is down, this call finds out whether it has recovered.
 		return drawn
 	}
-	return cmp.Or(lowestCost(a.byWeight[drawn.weight()], q, now), drawn)
+	return cmp.Or(lowestCost(a.withWeight(drawn.weight()), q, now), drawn)
 }
 
 // lowestCost returns the best of a sample of endpoints. The first of the sample is drawn at random,

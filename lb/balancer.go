@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -255,10 +256,9 @@ type Service struct {
 
 // SetSnapshot replaces the service's instances and policy with those in snapshot. Use it with a
 // balancer that was created without a [Source]. The change takes effect before SetSnapshot returns.
-// The caller must not modify the snapshot afterwards.
 //
 // It is for Muster's own use and may change in any release.
-func (s *Service) SetSnapshot(snapshot registry.Snapshot) {
+func (s *Service) SetSnapshot(snapshot roster.Snapshot) {
 	snapshot.Next = nil // There is no source to ask for the next snapshot.
 	if current, err := s.balancer.stateOf(s.name); err == nil {
 		current.apply(snapshot, nil)

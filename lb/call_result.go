@@ -111,7 +111,7 @@ func (o *Outcome) result(classify func(error) breaker.Outcome) Result {
 // copied after first use.
 type Call struct {
 	endpoint      *endpoint
-	peers         *view          // from which the endpoint was chosen
+	peers         *view          // from which the endpoint was chosen; nil for a stream
 	affinityKey   string         // empty unless the key of the call has chosen the endpoint
 	permit        breaker.Permit // zero without a circuit breaker, or if it was bypassed
 	policy        *registry.Policy
@@ -338,6 +338,7 @@ func (e *endpoint) countFailure(now time.Duration, err error) {
 		e.lastFailure = err
 	}
 	if limit := e.service.options.ejection.ConsecutiveFailures; limit > 0 && e.consecutiveFailures%limit == 0 {
+		e.service.mayEject.Store(true)
 		e.service.wakeMaintenance()
 	}
 }

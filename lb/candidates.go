@@ -23,6 +23,9 @@ import (
 //  5. A [pool] holds those endpoints of one such part whose circuit breakers are closed.
 //  6. The [picker] of the pool applies the strategy; see strategy.go.
 //
+// The lists of each step are those of an [endpointSet], so that publishing them does not read every
+// endpoint.
+//
 // skip_open_breakers.go and last_resort.go handle the endpoints that are in no pool. When the call
 // has an outcome, call_result.go updates the measurements and the circuit breaker of its endpoint.
 
@@ -54,22 +57,19 @@ type poolKey struct {
 // publish updates the ejections and publishes the candidates that result.
 // The caller must hold s.mu.
 func (s *serviceState) publish() {
-	c := &candidates{ejected: s.updateEjections(s.balancer.now()), service: s, next: s.snapshot.Next}
+	s.relist()
+	s.updateEjections(s.balancer.now())
+	c := &candidates{ejected: len(s.ejectedEndpoints()), service: s, next: s.snapshot.Next}
 	c.home = s.newSelection(viewKey{zone: s.options.zone})
 	s.candidates.Store(c)
 }
 
-func (s *serviceState) newPool(key poolKey, endpoints []*endpoint) pool {
-	var p pool
-	for _, e := range endpoints {
-		if e.breakerState() == breaker.Closed {
-			p.endpoints = append(p.endpoints, e)
-		}
+func (s *serviceState) newPool(key poolKey, set *endpointSet) pool {
+	closed := set.where(criterion{name: "closed"}, func(m member) bool { return m.breaker == breaker.Closed })
+	if len(closed.endpoints) == 0 {
+		return pool{}
 	}
-	if len(p.endpoints) > 0 {
-		p.picker = s.balancer.strategy.newPicker(s, key, p.endpoints)
-	}
-	return p
+	return pool{closed.endpoints, s.balancer.strategy.newPicker(s, key, closed)}
 }
 
 // maxPicks is how often a strategy chooses again if its choice can't be used, before all endpoints
@@ -132,8 +132,11 @@ func (s selector) String() string {
 
 // newSelection returns the candidates for a key. The caller must hold s.mu.
 func (s *serviceState) newSelection(key viewKey) *selection {
-	if len(s.healthy) == 0 {
-		return &selection{err: s.emptyErr}
+	if len(s.endpoints) == 0 {
+		return &selection{err: fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name)}
+	}
+	if len(s.healthy.endpoints) == 0 {
+		return &selection{err: s.noHealthyInstances(selector{filter: s.options.compiledFilter})}
 	}
 	only := selector{tag: key.tag}
 	if key.filter != "" {
@@ -142,10 +145,10 @@ func (s *serviceState) newSelection(key viewKey) *selection {
 			return &selection{err: err}
 		}
 	}
-	matching := slices.DeleteFunc(slices.Clone(s.healthy), func(e *endpoint) bool {
-		return !only.match(e.instance.Load())
-	})
-	if len(matching) == 0 {
+	selected := criterion{"selector", viewKey{filter: key.filter, tag: key.tag}}
+	matching := s.healthy.where(selected, func(m member) bool { return only.match(m.instance) })
+	if len(matching.endpoints) == 0 {
+		delete(s.healthy.divisions, selected) // The tag may be made up; see [candidates.selectionFor].
 		return &selection{err: s.noHealthyInstances(only)}
 	}
 	return s.groupByVersion(key, matching)

@@ -42,41 +42,60 @@ func (e Ejection) withDefaults() Ejection {
 	return e
 }
 
-// updateEjections begins and ends ejections, and returns how many endpoints are ejected.
-// The caller must hold s.mu.
-func (s *serviceState) updateEjections(now time.Duration) (ejected int) {
-	c := &s.options.ejection
-	if c.ConsecutiveFailures < 0 {
-		return 0
-	}
-	var calls, failures int // of the endpoints that are not ejected
-	for _, e := range s.healthy {
-		if e.ejected && now >= e.ejectedUntil {
+// ejectedEndpoints returns the healthy endpoints that are ejected. The caller must hold s.mu.
+func (s *serviceState) ejectedEndpoints() []*endpoint {
+	return s.healthy.where(criterion{name: "ejected"}, func(m member) bool { return m.ejected }).endpoints
+}
+
+// updateEjections begins and ends ejections. The caller must hold s.mu.
+func (s *serviceState) updateEjections(now time.Duration) {
+	for _, e := range s.ejectedEndpoints() {
+		if now >= e.ejectedUntil {
 			s.endEjection(e)
 		}
+	}
+	s.relist()
+	if s.mayEject.Swap(false) {
+		s.ejectOutliers(now)
+		s.relist()
+	}
+}
+
+// isFailing reports whether an endpoint has failed often enough for an ejection.
+func (e *endpoint) isFailing() bool {
+	limit := e.service.options.ejection.ConsecutiveFailures
+	return limit > 0 && e.measured().consecutiveFailures >= limit
+}
+
+// ejectOutliers reads the measurements of all healthy endpoints, and ejects those that fail alone.
+func (s *serviceState) ejectOutliers(now time.Duration) {
+	var calls, failures int // of the endpoints that are not ejected
+	var failing []*endpoint
+	for _, e := range s.healthy.endpoints {
 		if e.ejected {
-			ejected++
 			continue
 		}
 		m := e.measured()
 		calls, failures = calls+m.calls.Sum(now), failures+m.failures.Sum(now)
-	}
-	limit := min(max(1, int(c.MaxShare*float64(len(s.healthy)))), len(s.healthy)-1)
-	for _, e := range s.healthy {
-		m := e.measured()
-		canEject := !e.ejected && ejected < limit
-		if !canEject || m.consecutiveFailures < c.ConsecutiveFailures {
-			continue
+		if e.isFailing() {
+			failing = append(failing, e)
 		}
+	}
+	healthy, ejected := len(s.healthy.endpoints), len(s.ejectedEndpoints())
+	limit := min(max(1, int(s.options.ejection.MaxShare*float64(healthy))), healthy-1)
+	for _, e := range failing {
 		// If the others fail as well, for example because of one broken URL, an ejection would help
 		// no call.
+		m := e.measured()
 		otherCalls, otherFailures := calls-m.calls.Sum(now), failures-m.failures.Sum(now)
-		if otherCalls <= 0 || 2*otherFailures < otherCalls {
+		othersWork := otherCalls <= 0 || 2*otherFailures < otherCalls
+		if othersWork && ejected < limit {
 			s.eject(e, now, m.lastFailure)
 			ejected++
+		} else {
+			s.mayEject.Store(true)
 		}
 	}
-	return ejected
 }
 
 func (s *serviceState) eject(e *endpoint, now time.Duration, cause error) {
@@ -87,6 +106,7 @@ func (s *serviceState) eject(e *endpoint, now time.Duration, cause error) {
 	duration := min(longest, c.Time*time.Duration(e.ejections))
 	e.ejected = true
 	e.ejectedUntil = now + duration
+	s.changed = append(s.changed, e)
 	s.addEvent(Event{Kind: EventEjected, Instance: e.id, Reason: "consecutive failures", For: duration, Cause: cause})
 }
 
@@ -95,5 +115,6 @@ func (s *serviceState) endEjection(e *endpoint) {
 	defer e.mu.Unlock()
 	e.ejected = false
 	e.consecutiveFailures = 0
+	s.changed = append(s.changed, e)
 	s.addEvent(Event{Kind: EventReturned, Instance: e.id, Reason: "ejection time elapsed"})
 }

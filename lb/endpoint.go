@@ -2,13 +2,12 @@ package lb
 
 import (
 	"math"
-	"net"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/rendezvous"
 	"github.com/musterhq/muster/internal/window"
 	"github.com/musterhq/muster/registry"
 )
@@ -46,7 +45,7 @@ func (s *Service) Endpoints() (list []Endpoint) {
 	current := value.(*serviceState)
 	current.mu.Lock()
 	defer current.mu.Unlock()
-	for _, e := range current.healthy {
+	for _, e := range current.healthy.endpoints {
 		m := e.measured()
 		list = append(list, Endpoint{
 			ID: e.id, Instance: e.instance.Load(), State: e.state(), InFlight: int(e.inFlight.calls.Load()),
@@ -62,6 +61,7 @@ func (s *Service) Endpoints() (list []Endpoint) {
 type endpoint struct {
 	service      *serviceState
 	id           string
+	hash         uint64 // of the ID, for [rendezvousHashing]
 	instance     atomic.Pointer[registry.Instance]
 	breaker      *breaker.Breaker // can be nil
 	inFlight     inFlight
@@ -72,13 +72,14 @@ type endpoint struct {
 	measurements
 
 	// Guarded by service.mu.
+	listed       member // as the sets know it; see [serviceState.relist]
 	ejected      bool
 	ejectedUntil time.Duration
 	ejections    int // multiplies the duration of the ejection
 }
 
 func (s *serviceState) newEndpoint(id string) *endpoint {
-	e := &endpoint{service: s, id: id}
+	e := &endpoint{service: s, id: id, hash: rendezvous.Hash(id)}
 	e.measurements = measurements{
 		success:  1,
 		calls:    window.New(comparisonWindow),
@@ -98,14 +99,6 @@ func (s *serviceState) newEndpoint(id string) *endpoint {
 	}
 	e.breaker, _ = breaker.NewWith(c) // newOptions has validated the configuration.
 	return e
-}
-
-// endpointID identifies an instance in its service. Custom sources may omit the instance ID.
-func endpointID(i *registry.Instance) string {
-	if i.ID != "" {
-		return i.ID
-	}
-	return net.JoinHostPort(i.Address, strconv.Itoa(i.Port))
 }
 
 // sameProcess reports whether the measurements of instance a apply to b.

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -21,7 +22,7 @@ func setLeases(s *lb.Service, count int, expired bool) {
 			list[n].Status = registry.Unhealthy
 		}
 	}
-	s.SetSnapshot(registry.Snapshot{Instances: list})
+	s.SetSnapshot(roster.Share(registry.Snapshot{Instances: list}, nil))
 	synctest.Wait()
 }
 

@@ -78,7 +78,7 @@ func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool)
 func pickIgnoringBreakers(endpoints []*endpoint, q *Query, now time.Duration) *endpoint {
 	s := endpoints[0].service
 	if s.affinityKey(q) != "" {
-		return newRendezvous(s, poolKey{}, endpoints).pick(*q, now)
+		return newRendezvous(s, poolKey{}, &endpointSet{endpoints: endpoints}).pick(*q, now)
 	}
 	return lowestCost(endpoints, *q, now)
 }

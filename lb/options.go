@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -20,7 +21,7 @@ type options struct {
 	breaker        *breaker.Config
 	classify       func(error) breaker.Outcome
 	onChange       []func(Event)
-	onInstances    func(string, []registry.Instance, bool)
+	onInstances    func(string, []roster.Change, bool)
 	probe          func(context.Context, *registry.Instance) bool // can be nil
 }
 
@@ -63,17 +64,17 @@ func WithOnChange(f func(Event)) Option {
 	}
 }
 
-// WithOnInstances sets a callback that receives a service's instances just before the balancer
-// starts using them. Package mesh uses it to manage its connections to the instances.
+// WithOnInstances sets a callback that receives the changes of a service's instances just before
+// the balancer applies them. Package mesh uses it to manage its connections to the instances.
 //
-// The list may include instances that will not receive traffic, such as unhealthy ones. When the
-// service has been idle for a while, or the balancer is closed, the callback receives a nil list
-// with inUse set to false. In all other calls, inUse is true.
+// The changes include instances that will not receive traffic, such as unhealthy ones. When the
+// service has been idle for a while, or the balancer is closed, the callback receives the removal of
+// all instances with inUse set to false. In all other calls, inUse is true.
 //
 // The callback must not block, modify the instances, or call the balancer.
 //
 // It is for Muster's own use and may change in any release.
-func WithOnInstances(f func(service string, instances []registry.Instance, inUse bool)) Option {
+func WithOnInstances(f func(service string, changes []roster.Change, inUse bool)) Option {
 	return func(o *options) { o.onInstances = f }
 }
 
@@ -96,7 +97,7 @@ func newOptions(opts []Option) (options, error) {
 	}
 	o.ejection = o.ejection.withDefaults()
 	if o.onInstances == nil {
-		o.onInstances = func(string, []registry.Instance, bool) {}
+		o.onInstances = func(string, []roster.Change, bool) {}
 	}
 	if o.breaker != nil && o.breaker.Classify != nil {
 		o.classify = o.breaker.Classify

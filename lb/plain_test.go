@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
@@ -102,7 +103,7 @@ func TestAdaptiveIsNoWorseThanRoundRobin(t *testing.T) {
 			time.Sleep(10 * time.Second)
 			restarted := instances(shopInstances)
 			restarted[0].Port++
-			s.service.SetSnapshot(registry.Snapshot{Instances: restarted})
+			s.service.SetSnapshot(roster.Share(registry.Snapshot{Instances: restarted}, nil))
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -26,10 +26,10 @@ type rendezvousHashing struct {
 // maxKeyLoad is the limit for the calls in flight of an endpoint, as a multiple of the average.
 const maxKeyLoad = 1.25
 
-func newRendezvous(s *serviceState, _ poolKey, endpoints []*endpoint) picker {
-	r := &rendezvousHashing{endpoints: endpoints, hashes: make([]uint64, len(endpoints)), total: &s.inFlight}
-	for i, e := range endpoints {
-		r.hashes[i] = rendezvous.Hash(e.id)
+func newRendezvous(s *serviceState, _ poolKey, set *endpointSet) picker {
+	r := &rendezvousHashing{endpoints: set.endpoints, hashes: make([]uint64, len(set.endpoints)), total: &s.inFlight}
+	for i, e := range set.endpoints {
+		r.hashes[i] = e.hash
 	}
 	return r
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -39,7 +40,7 @@ func rolloutSnapshot(limit float64, ids ...string) registry.Snapshot {
 
 func serviceWith(t *testing.T, snapshot registry.Snapshot, opts ...lb.Option) *lb.Service {
 	s := newBalancer(t, "weighted", nil, opts...).Service("payments")
-	s.SetSnapshot(snapshot)
+	s.SetSnapshot(roster.Share(snapshot, nil))
 	return s
 }
 
@@ -98,7 +99,7 @@ func TestUsersStayWithTheCanaryWhenItsShareGrows(t *testing.T) {
 		t.Fatalf("the canary has only %d users", len(users))
 	}
 	for _, ids := range [][]string{{"a1", "a2", "c1"}, {"a2", "c1", "c2"}} {
-		s.SetSnapshot(rolloutSnapshot(0, ids...))
+		s.SetSnapshot(roster.Share(rolloutSnapshot(0, ids...), nil))
 		if slices.ContainsFunc(users, func(user string) bool { return versionFor(t, s, lb.Query{Key: user}) != "c" }) {
 			t.Error("a user has returned to the baseline")
 		}

@@ -6,15 +6,13 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/lb/expired"
-	"github.com/musterhq/muster/internal/registry/eligible"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -45,14 +43,17 @@ type serviceState struct {
 	inFlight   inFlight
 
 	recoveredAt atomic.Int64 // when an instance last succeeded after [downCalls] failures in a row
+	mayEject    atomic.Bool  // false only if no healthy endpoint is failing without being ejected
 
 	mu        sync.Mutex
-	err       error             // why the instances are not known yet
-	snapshot  registry.Snapshot // as the source has reported it
+	err       error           // why the instances are not known yet
+	snapshot  roster.Snapshot // as the source has reported it
 	keeper    expired.Keeper
+	callable  roster.Callable
+	instances roster.List          // those of the endpoints
 	endpoints map[string]*endpoint // all registered instances by ID
-	healthy   []*endpoint          // sorted by ID
-	emptyErr  error                // why none is healthy
+	healthy   endpointSet
+	changed   []*endpoint // that may belong to other sets now; see [serviceState.relist]
 	rotations map[poolKey]*rotation
 	events    []Event // for the maintenance loop to deliver
 }
@@ -92,7 +93,8 @@ func (b *Balancer) stateOf(service string) (*serviceState, error) {
 	s := &serviceState{
 		balancer: b, options: &b.options, name: service,
 		ready: make(chan struct{}), failed: make(chan struct{}), wake: make(chan struct{}, 1),
-		keeper: expired.Keeper{Service: service, Filter: b.Filter()}, rotations: map[poolKey]*rotation{},
+		keeper:    expired.Keeper{Service: service, Filter: b.Filter()},
+		endpoints: map[string]*endpoint{}, rotations: map[poolKey]*rotation{},
 	}
 	if b.source != nil {
 		s.keeper.Logger = b.source.Logger()
@@ -111,7 +113,7 @@ func (s *serviceState) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.candidates.Store(nil)
-	s.options.onInstances(s.name, nil, false)
+	s.options.onInstances(s.name, roster.List{}.Since(s.instances), false)
 	s.balancer.services.Delete(s.name)
 	s.cancel()
 }
@@ -154,7 +156,7 @@ func (s *serviceState) awaitInstances(ctx context.Context) error {
 // follow applies the changes that the source reports, until the state is released.
 func (s *serviceState) follow() {
 	for s.ctx.Err() == nil {
-		for snapshot, err := range s.balancer.source.Watch(s.ctx, s.name) {
+		for snapshot, err := range roster.Watch(s.ctx, s.balancer.source, s.name) {
 			s.apply(snapshot, err)
 		}
 		concurrent.Sleep(s.ctx, restartDelay)
@@ -162,7 +164,7 @@ func (s *serviceState) follow() {
 }
 
 // apply takes over what the watch has yielded. If the source has failed, the instances stay in use.
-func (s *serviceState) apply(snapshot registry.Snapshot, err error) {
+func (s *serviceState) apply(snapshot roster.Snapshot, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
@@ -194,15 +196,14 @@ func (s *serviceState) connectionFailed(e *endpoint, timedOut bool) {
 
 // newest returns a snapshot, or the current one if a local registry has changed since. So a call
 // does not wait for the watch, and the watch never undoes what a call has seen.
-func (s *serviceState) newest(snapshot registry.Snapshot) registry.Snapshot {
-	if !snapshot.Next.Occurred() {
-		return snapshot
-	}
-	for current, err := range s.balancer.source.Watch(s.ctx, s.name) {
-		if err != nil {
-			break
+func (s *serviceState) newest(snapshot roster.Snapshot) roster.Snapshot {
+	if snapshot.Next.Occurred() {
+		for current, err := range s.balancer.source.Watch(s.ctx, s.name) {
+			if err != nil {
+				break
+			}
+			return roster.Share(current, snapshot.Instances)
 		}
-		return current
 	}
 	return snapshot
 }
@@ -214,47 +215,45 @@ func (s *serviceState) refresh() {
 	}
 	s.snapshot = s.newest(s.snapshot)
 	instances := s.keeper.Apply(s.snapshot.Instances, s.connectionFailedWithin)
-	instances = eligible.ForCalls(s.snapshot.Policy, instances)
-	s.options.onInstances(s.name, instances, true)
-	s.setEndpoints(instances)
-	s.emptyErr = fmt.Errorf("%w: %q", registry.ErrServiceNotFound, s.name)
-	if len(instances) > 0 {
-		s.emptyErr = s.noHealthyInstances(selector{filter: s.options.compiledFilter})
-	}
+	instances = s.callable.Update(s.snapshot.Policy, instances)
+	changes := instances.Since(s.instances)
+	s.instances = instances
+	s.options.onInstances(s.name, changes, true)
+	s.updateEndpoints(changes)
 	first := s.candidates.Load() == nil
 	s.publish()
 	if first {
 		close(s.ready)
 	}
-	s.wakeMaintenance() // The next deadline may be earlier, and there may be events.
+	if len(s.events) > 0 || len(s.ejectedEndpoints()) > 0 { // The next deadline may be earlier.
+		s.wakeMaintenance()
+	}
 }
 
-// setEndpoints gives each instance an endpoint, and finds the healthy ones among them.
-func (s *serviceState) setEndpoints(instances []registry.Instance) {
-	old := s.endpoints
-	only := selector{filter: s.options.compiledFilter}
-	s.endpoints = make(map[string]*endpoint, len(instances))
-	s.healthy = nil
+// updateEndpoints gives each instance an endpoint.
+func (s *serviceState) updateEndpoints(changes []roster.Change) {
 	var newlyKept []*endpoint
-	for n := range instances {
-		i := &instances[n]
-		id := endpointID(i)
-		if s.endpoints[id] != nil {
+	for _, c := range changes {
+		e := s.endpoints[c.ID]
+		if e != nil {
+			s.changed = append(s.changed, e)
+		}
+		if c.New == nil {
+			delete(s.endpoints, c.ID)
 			continue
 		}
-		e := old[id]
-		if e == nil || !sameProcess(e.instance.Load(), i) {
-			e = s.newEndpoint(id)
-		} else if isKept(i) && !isKept(e.instance.Load()) {
+		if e == nil || !sameProcess(c.Old, c.New) {
+			e = s.newEndpoint(c.ID)
+			s.endpoints[c.ID] = e
+			s.changed = append(s.changed, e)
+		} else if isKept(c.New) && !isKept(c.Old) {
 			newlyKept = append(newlyKept, e)
 		}
-		e.instance.Store(i)
-		s.endpoints[id] = e
-		if i.Discoverable() && only.match(i) {
-			s.healthy = append(s.healthy, e)
+		e.instance.Store(c.New)
+		if e.isFailing() { // It may have been unhealthy until now.
+			s.mayEject.Store(true)
 		}
 	}
-	slices.SortFunc(s.healthy, func(a, b *endpoint) int { return strings.Compare(a.id, b.id) })
 	s.probe(newlyKept)
 }
 
@@ -303,6 +302,7 @@ func (s *serviceState) maintain() {
 				otherZone := p.zone != "" && p.zone != s.options.zone
 				return narrowed || otherZone
 			})
+			s.healthy.divisions = nil
 			s.mu.Unlock()
 		}
 		events, next := s.update()
@@ -328,10 +328,8 @@ func (s *serviceState) update() (events []Event, next time.Duration) {
 	events = s.events
 	s.events = nil
 	next = forever
-	for _, e := range s.healthy {
-		if e.ejected {
-			next = min(next, e.ejectedUntil)
-		}
+	for _, e := range s.ejectedEndpoints() {
+		next = min(next, e.ejectedUntil)
 	}
 	return events, next
 }

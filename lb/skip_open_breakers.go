@@ -10,7 +10,9 @@ import (
 // acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
 func (v *view) acquire(q *Query, now time.Duration) (Call, error) {
 	call, err := v.acquireBest(q, now)
-	call.peers = v
+	if !q.Stream { // A stream would keep an outdated view in memory for as long as it lasts.
+		call.peers = v
+	}
 	return call, err
 }
 
@@ -97,6 +99,7 @@ func (s *serviceState) breakerChanged(e *endpoint, event breaker.Event) {
 	if s.endpoints[e.id] != e {
 		return
 	}
+	s.changed = append(s.changed, e)
 	s.addEvent(Event{
 		Kind:     EventBreaker,
 		Instance: e.id,

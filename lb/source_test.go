@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
@@ -238,9 +239,9 @@ func TestExpiredInstanceIsDroppedOnlyAfterAFailedConnection(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s, i := newBalancer(t, "adaptive", nil).Service("payments"), instance("p1")
 			i.Lease = &registry.Lease{}
-			s.SetSnapshot(registry.Snapshot{Instances: []registry.Instance{i}})
+			s.SetSnapshot(roster.Share(registry.Snapshot{Instances: []registry.Instance{i}}, nil))
 			i.Status, i.Expired = registry.Unhealthy, true
-			s.SetSnapshot(registry.Snapshot{Instances: []registry.Instance{i}})
+			s.SetSnapshot(roster.Share(registry.Snapshot{Instances: []registry.Instance{i}}, nil))
 			call := acquire(t, s)
 			time.Sleep(c.waited)
 			call.Done(c.outcome)

@@ -3,7 +3,7 @@ package lb
 import (
 	"cmp"
 	"errors"
-	"iter"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"net/http"
@@ -43,47 +43,57 @@ type group struct {
 const unlistedGroup = "\x00rest"
 
 // groupByVersion groups healthy endpoints as the policy says. The caller must hold s.mu.
-func (s *serviceState) groupByVersion(key viewKey, endpoints []*endpoint) *selection {
-	selected := &selection{policy: s.snapshot.Policy}
-	instanceOf := func(e *endpoint) *registry.Instance { return e.instance.Load() }
-	endpoints = eligible.WithoutInvalidVersions(s.snapshot.Policy, endpoints, instanceOf)
-	split := s.snapshot.Policy.EffectiveSplit(instancesOf(endpoints))
+func (s *serviceState) groupByVersion(key viewKey, set *endpointSet) *selection {
+	policy := s.snapshot.Policy
+	selected := &selection{policy: policy}
+	instanceOf := func(e *endpoint) *registry.Instance { return e.listed.instance }
+	if eligible.SkipsInvalidVersions(policy, set.endpoints, instanceOf) {
+		isValid := func(m member) bool { return eligible.VersionProblem(policy, m.instance) == nil }
+		set = set.where(criterion{"valid version", policy}, isValid)
+	}
+	split := policy.EffectiveSplit(set.versionTotals)
 	if len(split) > 0 {
-		selected.groups = s.groupsWithShares(key, split, endpoints)
+		selected.groups = s.groupsWithShares(key, split, set)
 	}
 	if len(selected.groups) == 0 { // If all instances have a share of 0, they are better than none.
-		selected.groups = []group{{view: s.newView(key, "", endpoints), isUnlisted: len(split) == 0}}
+		selected.groups = []group{{view: s.newView(key, "", set), isUnlisted: len(split) == 0}}
 	}
 	if n := slices.IndexFunc(selected.groups, func(g group) bool { return g.isUnlisted }); n >= 0 {
 		selected.baseline = selected.groups[n : n+1]
 	}
-	if s.snapshot.Policy != nil && s.snapshot.Policy.PinHeader != "" {
+	if policy != nil && policy.PinHeader != "" {
 		selected.versions = map[string]*view{}
-		for version, members := range groupBy(endpoints, (*registry.Instance).Version) {
+		for version, members := range set.byVersion() {
 			selected.versions[version] = s.newView(key, "pinned "+version, members)
 		}
 	}
 	return selected
 }
 
-func instancesOf(endpoints []*endpoint) iter.Seq[*registry.Instance] {
-	return func(yield func(*registry.Instance) bool) {
-		for _, e := range endpoints {
-			if !yield(e.instance.Load()) {
-				return
-			}
+func (s *endpointSet) byVersion() map[string]*endpointSet {
+	return s.by(criterion{name: "version"}, func(m member) string { return m.instance.Version() })
+}
+
+// versionTotals yields one instance for each version, with the weight of all that have the version.
+// A split depends on nothing else.
+func (s *endpointSet) versionTotals(yield func(*registry.Instance) bool) {
+	for _, members := range s.byVersion() {
+		metadata := members.endpoints[0].listed.instance.Metadata
+		if !yield(&registry.Instance{Metadata: metadata, Weight: int(members.weight())}) {
+			return
 		}
 	}
 }
 
-func (s *serviceState) groupsWithShares(key viewKey, split registry.Split, endpoints []*endpoint) (groups []group) {
-	groupOf := func(i *registry.Instance) string {
-		if _, isListed := split[i.Version()]; isListed {
-			return i.Version()
+func (s *serviceState) groupsWithShares(key viewKey, split registry.Split, set *endpointSet) (groups []group) {
+	groupOf := func(m member) string {
+		if _, isListed := split[m.instance.Version()]; isListed {
+			return m.instance.Version()
 		}
 		return unlistedGroup
 	}
-	for name, members := range groupBy(endpoints, groupOf) {
+	listed := strings.Join(slices.Sorted(maps.Keys(split)), "\x00")
+	for name, members := range set.by(criterion{"group", listed}, groupOf) {
 		if share := split.Share(name); share > 0 {
 			groups = append(groups, group{
 				view:       s.newView(key, "group "+name, members),
@@ -95,15 +105,6 @@ func (s *serviceState) groupsWithShares(key viewKey, split registry.Split, endpo
 		}
 	}
 	return groups
-}
-
-func groupBy(endpoints []*endpoint, nameOf func(*registry.Instance) string) map[string][]*endpoint {
-	byName := map[string][]*endpoint{}
-	for _, e := range endpoints {
-		name := nameOf(e.instance.Load())
-		byName[name] = append(byName[name], e)
-	}
-	return byName
 }
 
 // acquire begins a call at the version that it is pinned to, or else as the split says.

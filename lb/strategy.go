@@ -10,10 +10,10 @@ import (
 	"time"
 )
 
-// strategy creates the picker for a list of endpoints. The caller must hold s.mu.
+// strategy creates the picker for a set of endpoints. The caller must hold s.mu.
 type strategy struct {
 	name      string
-	newPicker func(s *serviceState, pool poolKey, endpoints []*endpoint) picker
+	newPicker func(s *serviceState, pool poolKey, set *endpointSet) picker
 }
 
 var strategies = []strategy{
@@ -73,8 +73,8 @@ type roundRobin struct {
 	endpoints []*endpoint
 }
 
-func newRoundRobin(s *serviceState, pool poolKey, endpoints []*endpoint) picker {
-	return &roundRobin{s.rotation(pool, endpoints), endpoints}
+func newRoundRobin(s *serviceState, pool poolKey, set *endpointSet) picker {
+	return &roundRobin{s.rotation(pool, set.endpoints), set.endpoints}
 }
 
 // pick continues after the last ID. An index would prefer some endpoints if the list changes often.
@@ -94,8 +94,8 @@ type weighted struct {
 	shares
 }
 
-func newWeighted(s *serviceState, pool poolKey, endpoints []*endpoint) picker {
-	return &weighted{s.rotation(pool, endpoints), newShares(endpoints)}
+func newWeighted(s *serviceState, pool poolKey, set *endpointSet) picker {
+	return &weighted{s.rotation(pool, set.endpoints), newShares(set)}
 }
 
 func (w *weighted) pick(_ Query, _ time.Duration) *endpoint {
@@ -108,7 +108,7 @@ func (w *weighted) pick(_ Query, _ time.Duration) *endpoint {
 // random chooses endpoints with equal probability. It ignores weights.
 type random []*endpoint
 
-func newRandom(_ *serviceState, _ poolKey, endpoints []*endpoint) picker { return random(endpoints) }
+func newRandom(_ *serviceState, _ poolKey, set *endpointSet) picker { return random(set.endpoints) }
 
 func (r random) pick(_ Query, _ time.Duration) *endpoint {
 	return r[rand.IntN(len(r))]
@@ -139,8 +139,8 @@ const leastConnectionsSample = 16
 // weights have an effect even if there are no calls in flight.
 type leastConnections struct{ shares }
 
-func newLeastConnections(_ *serviceState, _ poolKey, endpoints []*endpoint) picker {
-	return &leastConnections{newShares(endpoints)}
+func newLeastConnections(_ *serviceState, _ poolKey, set *endpointSet) picker {
+	return &leastConnections{newShares(set)}
 }
 
 func (l *leastConnections) pick(q Query, now time.Duration) (best *endpoint) {

@@ -22,40 +22,27 @@ const maxOverload = 1.4
 
 // newView returns the view of a group. Without instances in the zone, there is no preference.
 // The caller must hold s.mu.
-func (s *serviceState) newView(key viewKey, group string, endpoints []*endpoint) *view {
-	remaining := slices.DeleteFunc(slices.Clone(endpoints), func(e *endpoint) bool { return e.ejected })
-	if slices.ContainsFunc(remaining, func(e *endpoint) bool { return e.breakerState() != breaker.Open }) {
-		endpoints = remaining // Otherwise an instance that is ejected is better than none.
+func (s *serviceState) newView(key viewKey, group string, set *endpointSet) *view {
+	remaining := set.where(criterion{name: "not ejected"}, func(m member) bool { return !m.ejected })
+	if slices.ContainsFunc(remaining.endpoints, func(e *endpoint) bool { return e.listed.breaker != breaker.Open }) {
+		set = remaining // Otherwise an instance that is ejected is better than none.
 	}
-	zone := key.zone
-	var near, far []*endpoint
-	var nearWeight, totalWeight float64
-	zones := map[string]bool{}
-	for _, e := range endpoints {
-		z := e.instance.Load().Zone
-		zones[z] = true
-		totalWeight += e.weight()
-		if z == zone {
-			near = append(near, e)
-			nearWeight += e.weight()
-		} else {
-			far = append(far, e)
-		}
+	pool := poolKey{filter: key.filter, tag: key.tag, group: group}
+	var zones map[string]*endpointSet
+	if key.zone != "" {
+		zones = set.by(criterion{name: "zone"}, func(m member) string { return m.instance.Zone })
 	}
-	hasChoice := len(near) > 0 && len(far) > 0
-	if zone == "" || !hasChoice {
-		return &view{
-			all:  endpoints,
-			near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group}, endpoints),
-		}
+	near := zones[key.zone]
+	if hasChoice := near != nil && len(zones) > 1; !hasChoice {
+		return &view{all: set.endpoints, near: s.newPool(pool, set)}
 	}
-	v := &view{
-		all:  endpoints,
-		near: s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone}, near),
-	}
-	v.far = new(s.newPool(poolKey{filter: key.filter, tag: key.tag, group: group, zone: zone, elsewhere: true}, far))
+	pool.zone = key.zone
+	v := &view{all: set.endpoints, near: s.newPool(pool, near)}
+	pool.elsewhere = true
+	far := set.where(criterion{"other zones", key.zone}, func(m member) bool { return m.instance.Zone != key.zone })
+	v.far = new(s.newPool(pool, far))
 	// Assume that each zone makes as many calls as the others.
-	v.localShare = nearWeight / totalWeight * float64(len(zones)) * maxOverload
+	v.localShare = near.weight() / (near.weight() + far.weight()) * float64(len(zones)) * maxOverload
 	return v
 }
 

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/client"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/registry"
 )
@@ -142,7 +143,7 @@ func (s *services) keepCached(ctx context.Context, service string, log *slog.Log
 
 	const advice = "check the name with 'muster services'; to select a tag, use TAG.NAME.service.muster"
 	isFirst := true
-	for snapshot, err := range s.client.Watch(ctx, service) { // The watch continues after errors.
+	for snapshot, err := range roster.Watch(ctx, s.client, service) { // The watch continues after errors.
 		isEmpty := err == nil && len(snapshot.Instances) == 0
 		switch {
 		case errors.Is(err, client.ErrForbidden):

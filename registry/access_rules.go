@@ -77,29 +77,6 @@ func (p *Policy) AccessRules() *Access {
 	return p.Access
 }
 
-// Callable prepares instances for load balancing. A service that enforces access rules can be
-// called only over mTLS, so load balancers must skip instances that have no mTLS certificate.
-// Callable returns a copy of the slice in which those instances are marked as being in maintenance.
-//
-// If a.Enforce is false or a is nil, Callable returns the original slice unchanged.
-//
-// It is for Muster's own use and may change in any release.
-func (a *Access) Callable(instances []Instance) []Instance {
-	if !a.Enforced() {
-		return instances
-	}
-	instances = slices.Clone(instances)
-	for n := range instances {
-		if !instances[n].Identity {
-			instances[n].Maintenance = Maintenance{
-				Enabled: true,
-				Reason:  "access rules are enforced, but the instance has no mTLS identity",
-			}
-		}
-	}
-	return instances
-}
-
 // normalize converts the names to lower case, sorts them, and removes duplicates.
 func (a *Access) normalize() {
 	for n, pattern := range a.Allow {

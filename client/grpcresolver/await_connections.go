@@ -6,10 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/connectivity"
-
 	"github.com/musterhq/muster/lb"
-	"github.com/musterhq/muster/registry"
 )
 
 // If calls could only go to ready connections, the instance that connects first would get the first
@@ -31,11 +28,10 @@ type connecting struct {
 func (b *clientBalancer) updateConnecting() {
 	now := time.Now()
 	next := connecting{ids: map[string]bool{}, since: map[string]time.Time{}}
-	for _, c := range b.state.children {
-		if s := c.State.ConnectivityState; s == connectivity.Ready || s == connectivity.TransientFailure {
+	for id, c := range b.unready {
+		if c.hasFailed() {
 			continue
 		}
-		id := instanceOf(c.Endpoint).ID
 		next.since[id] = cmp.Or(b.connecting.since[id], now)
 		if now.Sub(next.since[id]) < maxConnectWait {
 			next.ids[id] = true
@@ -51,20 +47,19 @@ func (b *clientBalancer) updateConnecting() {
 // While only versions with a share of 0 are ready, calls must wait or fail instead of falling back
 // to them. The caller must hold b.mu.
 func (b *clientBalancer) irreplaceableInstances() map[string]bool {
-	var instances []*registry.Instance
-	for _, c := range b.state.children {
-		instances = append(instances, instanceOf(c.Endpoint))
+	if len(b.unready) == len(b.connecting.ids) { // All get calls anyway.
+		return nil
 	}
-	split := b.policy.EffectiveSplit(slices.Values(instances))
+	split := b.policy.EffectiveSplit(slices.Values(b.endpoints.instances))
 	if len(split) == 0 {
 		return nil
 	}
 	withShare := map[string]bool{}
-	for n, i := range instances {
+	for _, i := range b.endpoints.instances {
 		if split.Share(i.Version()) == 0 {
 			continue
 		}
-		if b.state.children[n].State.ConnectivityState == connectivity.Ready {
+		if b.unready[i.ID] == nil {
 			return nil
 		}
 		withShare[i.ID] = true

@@ -9,11 +9,11 @@ import (
 	"go.opentelemetry.io/otel"
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/base"
-	"google.golang.org/grpc/balancer/endpointsharding"
 	"google.golang.org/grpc/balancer/pickfirst"
 	"google.golang.org/grpc/connectivity"
 
 	"github.com/musterhq/muster/internal/client/telemetry"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
@@ -30,23 +30,25 @@ type balancerBuilder struct{}
 
 func (balancerBuilder) Name() string { return balancerName }
 
-// Build lets a pick_first balancer of gRPC manage the connection to each instance.
+// Build implements [balancer.Builder].
 func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions) balancer.Balancer {
-	pickFirst := balancer.Get(pickfirst.Name)
 	// DialOptions selects this balancer for any target. The others get gRPC's default.
 	if opts.Target.URL.Scheme != Scheme {
-		return pickFirst.Build(cc, opts)
+		return balancer.Get(pickfirst.Name).Build(cc, opts)
 	}
-	b := &clientBalancer{ClientConn: cc, options: opts}
-	b.Balancer = endpointsharding.NewBalancer(b, opts, pickFirst.Build, endpointsharding.Options{})
-	return b
+	return &clientBalancer{
+		ClientConn:  cc,
+		options:     opts,
+		connections: map[string]*connection{},
+		unready:     map[string]*connection{},
+	}
 }
 
 const (
 	// batchDelay is how long a new connection may wait for others before gRPC gets a new picker.
-	// Creating a picker takes time in proportion to the number of instances, so one for each of a
-	// thousand new connections would use much CPU time. It is also the interval at which calls that
-	// wait for a connection pick again.
+	// Creating a picker takes time in proportion to the connections that are not ready, so one for
+	// each of a thousand new connections would use much CPU time. It is also the interval at which
+	// calls that wait for a connection pick again.
 	batchDelay = 10 * time.Millisecond
 
 	// smallService is the number of ready connections up to which each change is published
@@ -58,9 +60,9 @@ const (
 // the connections: it passes on the resolver's updates, and creates pickers for the ready
 // connections.
 type clientBalancer struct {
-	balancer.ClientConn // for the balancers of the connections, except for UpdateState and NewSubConn
-	balancer.Balancer   // of the connections
+	balancer.ClientConn // for the balancers of the connections, except for NewSubConn
 	options             balancer.BuildOptions
+	pickers             sync.Map // instance ID to the latest [balancer.Picker] of its connection
 
 	mu           sync.Mutex // guards the fields below
 	closed       bool
@@ -68,59 +70,62 @@ type clientBalancer struct {
 	service      *lb.Service
 	metrics      *telemetry.BalancerMetrics
 	resolver     *serviceResolver
-	picker       *picker          // the last one; can be nil
-	emptyErr     error            // why there are no instances
-	policy       *registry.Policy // can be nil
+	picker       *picker                // the last one; can be nil
+	emptyErr     error                  // why there are no instances
+	policy       *registry.Policy       // can be nil
+	endpoints    endpoints              // only UpdateClientConnState writes them, so it reads them without the lock
+	connections  map[string]*connection // by instance ID
+	unready      map[string]*connection // those of them that are not ready
 	connecting   connecting
-	resolving    bool // during UpdateClientConnState
-	state        connState
+	resolving    bool // during UpdateClientConnState, which publishes only at its end
 	publishIsDue bool // whether a delayed publish is scheduled
 	publishedAt  time.Time
 	publishedLen int // ready connections in the last picker
 }
 
-// connState is the last state that the connections have reported.
-type connState struct {
-	balancer.State
-	children []endpointsharding.ChildState
-	ready    int
-}
-
 // UpdateClientConnState implements [balancer.Balancer].
-// During the call, the connections call UpdateState.
 func (b *clientBalancer) UpdateClientConnState(s balancer.ClientConnState) error {
 	state, ok := s.ResolverState.Attributes.Value(stateKey{}).(*resolverState)
 	if !ok {
 		return fmt.Errorf("balancer %q requires the resolver from package grpcresolver: %w",
 			balancerName, balancer.ErrBadResolverState)
 	}
-	s.ResolverState.Endpoints = state.endpoints // With HTTPS_PROXY, gRPC has replaced them with the proxy.
-	if err := b.beginUpdate(state); err != nil {
+	if err := b.beginUpdate(state.resolver); err != nil {
 		return err
 	}
-	defer func() {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.resolving = false
-	}()
-	return b.Balancer.UpdateClientConnState(balancer.ClientConnState{
-		ResolverState: pickfirst.EnableHealthListener(s.ResolverState), // for healthCheckConfig in the service config
-	})
+	b.updateConnections(&state.endpoints)
+
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.resolving = false
+	b.endpoints = state.endpoints
+	b.emptyErr = state.emptyErr
+	b.policy = state.policy
+	b.reportUnreachable()
+	b.publish()
+	return nil
 }
 
-func (b *clientBalancer) beginUpdate(state *resolverState) error {
+func (b *clientBalancer) beginUpdate(r *serviceResolver) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.resolver == nil {
-		if err := b.start(state.resolver); err != nil {
+		if err := b.start(r); err != nil {
 			return err
 		}
 	}
-	b.emptyErr = state.emptyErr
-	b.policy = state.policy
 	b.resolving = true
 	return nil
 }
+
+// ResolverError does nothing, because the last instances stay in use.
+func (b *clientBalancer) ResolverError(error) {}
+
+// ExitIdle does nothing, because no connection stays idle.
+func (b *clientBalancer) ExitIdle() {}
+
+// UpdateSubConnState is never called, because each connection has a listener.
+func (b *clientBalancer) UpdateSubConnState(balancer.SubConn, balancer.SubConnState) {}
 
 // start creates the [lb.Balancer] and its metrics at the first update. The caller must hold b.mu.
 func (b *clientBalancer) start(r *serviceResolver) error {
@@ -142,59 +147,55 @@ func (b *clientBalancer) start(r *serviceResolver) error {
 	return nil
 }
 
-// UpdateState is called for each change of a connection.
-// A new state is published immediately, unless it only adds a few connections to many.
-func (b *clientBalancer) UpdateState(s balancer.State) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.closed {
-		return
+// connectionChanged publishes the new state immediately, unless it only adds a few connections to
+// many. The caller must hold b.mu.
+func (b *clientBalancer) connectionChanged(readyBefore int) {
+	b.reportUnreachable()
+	ready := b.ready()
+	canWait := ready >= readyBefore && ready > smallService && ready < 2*b.publishedLen
+	if canWait && time.Since(b.publishedAt) < batchDelay {
+		b.publishSoon()
+	} else {
+		b.publish()
 	}
-	next := connState{State: s, children: endpointsharding.ChildStatesFromPicker(s.Picker)}
+}
+
+// reportUnreachable tells the resolver which connections have failed. The caller must hold b.mu.
+func (b *clientBalancer) reportUnreachable() {
 	var unreachable []*registry.Instance
-	for _, c := range next.children {
-		switch c.State.ConnectivityState {
-		case connectivity.Ready:
-			next.ready++
-		case connectivity.TransientFailure:
-			unreachable = append(unreachable, instanceOf(c.Endpoint))
+	for _, c := range b.unready {
+		if c.hasFailed() {
+			unreachable = append(unreachable, c.instance)
 		}
 	}
-	if b.resolver != nil {
-		b.resolver.setUnreachable(unreachable)
-	}
-	canWait := s.ConnectivityState == connectivity.Ready && next.ready >= b.state.ready &&
-		next.ready > smallService && next.ready < 2*b.publishedLen
-	b.state = next
-	if b.resolving || !canWait || time.Since(b.publishedAt) >= batchDelay {
-		b.publish()
-	} else {
-		b.publishSoon()
+	b.resolver.setUnreachable(unreachable)
+}
+
+// retirePicker lets calls wait for the next picker instead of failing. The caller must hold b.mu.
+func (b *clientBalancer) retirePicker() {
+	if b.picker != nil {
+		b.picker.final.Store(false)
 	}
 }
 
 // publish passes the state of the connections to gRPC. The caller must hold b.mu.
 func (b *clientBalancer) publish() {
-	if b.picker != nil {
-		b.picker.final.Store(false)
-	}
-	if b.lb != nil {
-		b.updateInstances()
-	}
-	s := b.state.State // Unless it is ready, its picker lets calls wait or fail.
+	b.retirePicker()
+	b.updateInstances()
+	var s balancer.State
 	switch {
 	case b.emptyErr != nil:
 		s = balancer.State{ConnectivityState: connectivity.TransientFailure, Picker: base.NewErrPicker(b.emptyErr)}
-	case s.ConnectivityState == connectivity.Ready:
-		b.picker = newPicker(b, b.state.children)
-		s.Picker = b.picker
+	case b.ready() == 0:
+		s = b.stateWithoutReady()
+	default:
+		b.picker = newPicker(b)
+		s = balancer.State{ConnectivityState: connectivity.Ready, Picker: b.picker}
 	}
-	if b.resolver != nil {
-		s.Picker = &reportingPicker{s.Picker, b.resolver, b.metrics, b.policy}
-	}
+	s.Picker = &reportingPicker{s.Picker, b.resolver, b.metrics, b.policy}
 	b.ClientConn.UpdateState(s)
 	b.publishedAt = time.Now()
-	b.publishedLen = b.state.ready
+	b.publishedLen = b.ready()
 }
 
 // publishSoon publishes the state again after [batchDelay], unless that is already scheduled.
@@ -208,7 +209,7 @@ func (b *clientBalancer) publishSoon() {
 		b.mu.Lock()
 		defer b.mu.Unlock()
 		b.publishIsDue = false
-		if !b.closed {
+		if !b.closed && !b.resolving {
 			b.publish()
 		}
 	})
@@ -219,24 +220,21 @@ func (b *clientBalancer) publishSoon() {
 func (b *clientBalancer) updateInstances() {
 	b.updateConnecting()
 	irreplaceable := b.irreplaceableInstances()
-	instances := make([]registry.Instance, len(b.state.children))
-	for n, c := range b.state.children {
-		instances[n] = *instanceOf(c.Endpoint)
-		isAwaited := b.connecting.ids[instances[n].ID] || irreplaceable[instances[n].ID]
-		if c.State.ConnectivityState != connectivity.Ready && !isAwaited {
-			// With Expired, the balancer could keep it in use.
-			instances[n].Status = registry.Unhealthy
-			instances[n].Expired = false
+	var unusable []*registry.Instance
+	for id, c := range b.unready {
+		if isAwaited := b.connecting.ids[id] || irreplaceable[id]; !isAwaited {
+			unusable = append(unusable, c.unhealthy())
 		}
 	}
-	b.service.SetSnapshot(registry.Snapshot{Instances: instances, Policy: b.policy})
+	b.service.SetSnapshot(roster.Snapshot{Instances: b.endpoints.instances.With(nil, unusable), Policy: b.policy})
 }
 
+// Close implements [balancer.Balancer].
 func (b *clientBalancer) Close() {
-	b.Balancer.Close()
 	b.mu.Lock()
-	defer b.mu.Unlock()
 	b.closed = true
+	b.mu.Unlock()
+	b.updateConnections(&endpoints{})
 	if b.lb != nil {
 		_ = b.lb.Close()
 		b.metrics.Close()

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -41,15 +42,8 @@ func (f *connectionFailures) within(id string, d time.Duration) bool {
 }
 
 // forgetOthers forgets the instances that are not among the registered ones.
-func (f *connectionFailures) forgetOthers(registered []registry.Instance) {
+func (f *connectionFailures) forgetOthers(registered roster.List) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if len(f.endedAt) == 0 {
-		return
-	}
-	ids := make(map[string]bool, len(registered))
-	for n := range registered {
-		ids[registered[n].ID] = true
-	}
-	maps.DeleteFunc(f.endedAt, func(id string, _ time.Time) bool { return !ids[id] })
+	maps.DeleteFunc(f.endedAt, func(id string, _ time.Time) bool { return registered.Find(id) == nil })
 }

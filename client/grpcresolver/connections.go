@@ -49,7 +49,7 @@ type connectionCredentials struct {
 func (c connectionCredentials) ClientHandshake(
 	ctx context.Context, authority string, conn net.Conn,
 ) (net.Conn, credentials.AuthInfo, error) {
-	c.balancer.watch(conn, c.address.Attributes.Value(processKey{}).(process).id)
+	c.balancer.watch(conn, processAt(c.address).id)
 	if m, ok := c.address.Attributes.Value(mutualTLSKey{}).(mutualTLS); ok {
 		secure, err := m.id.Secure(ctx, conn, m.service, mtls.HTTP2)
 		if err != nil {

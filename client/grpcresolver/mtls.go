@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
 )
@@ -41,11 +42,11 @@ func (r *serviceResolver) mutualTLS() mutualTLS {
 	return mutualTLS{id, r.service, id.Generation(), r.policy.AccessRules().Refuses(id.Name())}
 }
 
-func hasIdentity(i registry.Instance) bool { return i.Identity }
+func hasIdentity(i *registry.Instance) bool { return i.Identity }
 
 // awaitFirstCertificate waits for the result of the first request for a certificate, if instances
 // need one. gRPC connects as soon as it knows an address.
-func (r *serviceResolver) awaitFirstCertificate(ctx context.Context, instances []registry.Instance) {
+func (r *serviceResolver) awaitFirstCertificate(ctx context.Context, instances roster.List) {
 	id := mtls.IdentityOf(r.source)
 	lacksCertificate := id != nil && id.State().Certificate == nil
 	if lacksCertificate && slices.ContainsFunc(instances, hasIdentity) {
@@ -55,7 +56,7 @@ func (r *serviceResolver) awaitFirstCertificate(ctx context.Context, instances [
 
 // connectable leaves out the instances with an identity until the caller has had a certificate. A
 // certificate that expires later removes none, because their connections still work.
-func (r *serviceResolver) connectable(instances []registry.Instance) ([]registry.Instance, error) {
+func (r *serviceResolver) connectable(instances roster.List) (roster.List, error) {
 	id := mtls.IdentityOf(r.source)
 	sendsPlainText := id == nil && r.isInsecure
 	if sendsPlainText && r.policy.AccessRules().Enforced() {
@@ -69,7 +70,7 @@ func (r *serviceResolver) connectable(instances []registry.Instance) ([]registry
 	if state.Certificate != nil {
 		return instances, nil
 	}
-	plain := slices.DeleteFunc(instances, hasIdentity)
+	plain := slices.DeleteFunc(slices.Clone(instances), hasIdentity)
 	if len(plain) == 0 {
 		return nil, fmt.Errorf("identity %s: %w: %w", id.Name(), mtls.ErrNoCertificate, state.Err)
 	}

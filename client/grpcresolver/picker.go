@@ -6,12 +6,11 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc/balancer"
-	"google.golang.org/grpc/balancer/endpointsharding"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/reflect/protoreflect"
@@ -27,30 +26,22 @@ import (
 type picker struct {
 	resolver   *serviceResolver
 	service    *lb.Service
-	policy     *registry.Policy           // can be nil
-	conns      map[string]balancer.Picker // by instance ID
+	policy     *registry.Policy // can be nil
+	conns      *sync.Map        // see [clientBalancer.pickers]
 	connecting connecting
 	final      atomic.Bool // false if another picker will follow, for example for a new connection
 }
 
 // newPicker returns a picker for the connections. The caller must hold b.mu.
-func newPicker(b *clientBalancer, children []endpointsharding.ChildState) *picker {
+func newPicker(b *clientBalancer) *picker {
 	p := &picker{
 		resolver:   b.resolver,
 		service:    b.service,
 		policy:     b.policy,
 		connecting: b.connecting,
-		conns:      make(map[string]balancer.Picker, len(children)),
+		conns:      &b.pickers,
 	}
-	p.final.Store(true)
-	for _, c := range children {
-		switch c.State.ConnectivityState {
-		case connectivity.Ready, connectivity.TransientFailure: // The picker of a failed connection returns its error.
-			p.conns[instanceOf(c.Endpoint).ID] = c.State.Picker
-		case connectivity.Idle, connectivity.Connecting:
-			p.final.Store(false)
-		}
-	}
+	p.final.Store(len(b.connecting.since) == 0)
 	return p
 }
 
@@ -72,12 +63,12 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if err != nil {
 		return balancer.PickResult{}, p.reject(err)
 	}
-	conn, ok := p.conns[call.Instance().ID]
-	if !ok { // The picker that has its connection will follow.
+	conn, ok := p.conns.Load(call.Instance().ID)
+	if !ok { // The instance has been removed, and another picker will follow.
 		call.Done(lb.Outcome{Result: lb.Neutral})
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
 	}
-	result, err := conn.Pick(info)
+	result, err := conn.(balancer.Picker).Pick(info) // Without a ready connection, the call waits or fails.
 	if err != nil {
 		call.Done(lb.Outcome{Result: lb.Neutral})
 		return balancer.PickResult{}, p.reject(err)

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/serviceconfig"
 	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
@@ -57,10 +58,13 @@ func (c *fakeClientConn) conns() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if p, ok := unwrap(c.picker).(*picker); ok {
-		return len(p.conns)
+		return p.ready()
 	}
 	return 0
 }
+
+// ready returns the number of instances that get calls without waiting for a connection.
+func (p *picker) ready() int { return len(p.service.Endpoints()) - len(p.connecting.ids) }
 
 type fakeSubConn struct {
 	balancer.SubConn // no other methods are called
@@ -85,9 +89,9 @@ func startBalancer(
 	tb testing.TB, instances int, policy balancer.Builder, strategy string, config serviceconfig.LoadBalancingConfig,
 ) (*fakeClientConn, balancer.Balancer) {
 	tb.Helper()
-	var list []registry.Instance
+	var list []*registry.Instance
 	for n := range instances {
-		list = append(list, registry.Instance{
+		list = append(list, &registry.Instance{
 			Service: "payments", ID: fmt.Sprint(n), Address: "10.0.0.1", Port: 1 + n, Status: registry.Healthy,
 		})
 	}
@@ -95,10 +99,10 @@ func startBalancer(
 	b := policy.Build(cc, balancer.BuildOptions{Target: resolver.Target{URL: url.URL{Scheme: Scheme}}})
 	r := &serviceResolver{service: "payments"}
 	r.builder = &builder{source: sourcetest.Empty(), options: &options{strategy: strategy}}
-	state := &resolverState{resolver: r, endpoints: endpoints(list, mutualTLS{})}
+	state := &resolverState{resolver: r, endpoints: new(endpointChooser).choose(roster.ListOf(list), mutualTLS{})}
 	err := b.UpdateClientConnState(balancer.ClientConnState{
 		BalancerConfig: config,
-		ResolverState:  resolver.State{Endpoints: state.endpoints, Attributes: attributes.New(stateKey{}, state)},
+		ResolverState:  resolver.State{Endpoints: state.endpoints.list, Attributes: attributes.New(stateKey{}, state)},
 	})
 	if err != nil {
 		tb.Fatal(err)
@@ -117,7 +121,7 @@ func newReadyPicker(
 		cc.mu.Lock()
 		p = cc.picker
 		cc.mu.Unlock()
-		if own, ok := unwrap(p).(*picker); ok && len(own.conns) == instances {
+		if own, ok := unwrap(p).(*picker); ok && own.ready() == instances {
 			return nil
 		}
 		used := map[balancer.SubConn]bool{} // for the balancers of gRPC

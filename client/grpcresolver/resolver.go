@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"path"
 	"slices"
 	"strconv"
@@ -28,6 +27,7 @@ import (
 	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/lb/expired"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/internal/registry/eligible"
 	"github.com/musterhq/muster/lb"
@@ -239,10 +239,16 @@ type serviceResolver struct {
 	watchdog *deadpeer.Watchdog
 	failures connectionFailures
 
-	mu        sync.Mutex          // held during an update
-	instances []registry.Instance // as the source has reported them
-	policy    *registry.Policy    // can be nil
-	keeper    expired.Keeper
+	mu        sync.Mutex       // held during an update
+	instances roster.List      // as the source has reported them
+	policy    *registry.Policy // can be nil
+
+	// The steps from the instances to the endpoints.
+	keeper        expired.Keeper
+	callable      roster.Callable
+	discoverable  roster.Subset
+	validVersions roster.Subset
+	chooser       endpointChooser
 }
 
 func (r *serviceResolver) Close() { r.stop() }
@@ -256,7 +262,7 @@ const restartDelay = time.Second
 func (r *serviceResolver) run(ctx context.Context) {
 	known := false
 	for ctx.Err() == nil {
-		for snapshot, err := range r.source.Watch(ctx, r.service) {
+		for snapshot, err := range roster.Watch(ctx, r.source, r.service) {
 			switch {
 			case err == nil:
 				r.awaitFirstCertificate(ctx, snapshot.Instances)
@@ -289,37 +295,34 @@ func (r *serviceResolver) setUnreachable(instances []*registry.Instance) {
 
 // healthy returns the instances that can be called, or why there are none.
 // The caller must hold r.mu.
-func (r *serviceResolver) healthy() ([]registry.Instance, error) {
-	all := eligible.ForCalls(r.policy, r.keeper.Apply(r.instances, r.failures.within))
-	healthy := slices.DeleteFunc(slices.Clone(all), func(i registry.Instance) bool { return !i.Discoverable() })
+func (r *serviceResolver) healthy() (roster.List, error) {
+	all := r.callable.Update(r.policy, r.keeper.Apply(r.instances, r.failures.within))
+	healthy := r.discoverable.Of(all, (*registry.Instance).Discoverable)
 	switch {
 	case len(all) == 0:
 		return nil, fmt.Errorf("%w: %q", registry.ErrServiceNotFound, r.service)
 	case len(healthy) == 0:
-		return nil, registry.NoHealthyInstances(r.service, len(all), &all[0])
+		return nil, registry.NoHealthyInstances(r.service, len(all), all[0])
 	}
 	// The balancer sees only the instances with a ready connection, so it can't apply this rule.
-	instanceOf := func(i registry.Instance) *registry.Instance { return &i }
-	return r.connectable(eligible.WithoutInvalidVersions(r.policy, healthy, instanceOf))
+	if eligible.SkipsInvalidVersions(r.policy, healthy, func(i *registry.Instance) *registry.Instance { return i }) {
+		// The same versions are valid under all policies that skip any.
+		isValid := func(i *registry.Instance) bool { return eligible.VersionProblem(r.policy, i) == nil }
+		healthy = r.validVersions.Of(healthy, isValid)
+	}
+	return r.connectable(healthy)
 }
 
-// resolverState is an attribute of gRPC's resolver state, for the balancer.
+// resolverState is an attribute of gRPC's resolver state, for the balancer. That does not use the
+// endpoints of gRPC's state, because with HTTPS_PROXY, gRPC has replaced them with the proxy.
 type resolverState struct {
 	resolver  *serviceResolver
-	endpoints []resolver.Endpoint
+	endpoints endpoints
 	policy    *registry.Policy
 	emptyErr  error // why there are no instances
 }
 
-type (
-	stateKey    struct{}
-	instanceKey struct{}
-	processKey  struct{}
-)
-
-// process is an attribute of an address. If it changes, gRPC connects again, without the backoff that
-// the previous process has caused.
-type process struct{ id, registration string }
+type stateKey struct{}
 
 // update passes the instances to gRPC. When it returns, the balancer uses them. UpdateState returns
 // an error only if the balancer rejects the instances, and then calls fail with that error, too.
@@ -327,38 +330,8 @@ func (r *serviceResolver) update() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	instances, emptyErr := r.healthy()
-	state := &resolverState{r, endpoints(instances, r.mutualTLS()), r.policy, emptyErr}
+	state := &resolverState{r, r.chooser.choose(instances, r.mutualTLS()), r.policy, emptyErr}
 	_ = r.cc.UpdateState(resolver.State{
-		Endpoints: state.endpoints, ServiceConfig: r.config, Attributes: attributes.New(stateKey{}, state),
+		Endpoints: state.endpoints.list, ServiceConfig: r.config, Attributes: attributes.New(stateKey{}, state),
 	})
-}
-
-// endpoints returns gRPC's endpoints with the instances as attributes. Of several instances with
-// the same address, only the newest one is used: gRPC would merge them into one endpoint.
-func endpoints(instances []registry.Instance, m mutualTLS) []resolver.Endpoint {
-	list := make([]resolver.Endpoint, 0, len(instances)) // not nil: gRPC would use State.Addresses then
-	seen := make(map[string]bool, len(instances))
-	newestFirst := func(a, b registry.Instance) int { return cmp.Compare(b.Incarnation, a.Incarnation) }
-	for _, i := range slices.SortedStableFunc(slices.Values(instances), newestFirst) {
-		address := net.JoinHostPort(i.Address, strconv.Itoa(i.Port))
-		if seen[address] {
-			continue
-		}
-		seen[address] = true
-		i.ID = cmp.Or(i.ID, address) // Custom sources may omit the ID.
-		registration := cmp.Or(i.RegistrationID, strconv.FormatUint(i.Incarnation, 10))
-		connection := attributes.New(processKey{}, process{i.ID, registration})
-		if m.id != nil && i.Identity {
-			connection = connection.WithValue(mutualTLSKey{}, m)
-		}
-		list = append(list, resolver.Endpoint{
-			Addresses:  []resolver.Address{{Addr: address, Attributes: connection}},
-			Attributes: attributes.New(instanceKey{}, &i),
-		})
-	}
-	return list
-}
-
-func instanceOf(e resolver.Endpoint) *registry.Instance {
-	return e.Attributes.Value(instanceKey{}).(*registry.Instance)
 }

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"cmp"
 	"net"
 	"net/http"
 	"strconv"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/internal/client/deadpeer"
 	"github.com/musterhq/muster/internal/client/mesh/pool"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
 	"github.com/musterhq/muster/registry"
@@ -33,7 +33,13 @@ type instances struct {
 	identity *mtls.Identity // of the caller; can be nil
 
 	mu       sync.Mutex
-	services map[string]map[endpoint]*instance // an instance is nil until it is called
+	services map[string]map[endpoint]listing
+}
+
+// listing is what a transport knows of an endpoint.
+type listing struct {
+	registrations int       // the healthy instances that have the endpoint; at least 1
+	called        *instance // nil until the first try
 }
 
 // acquire returns an instance for a try, which must call stopWaiting and then release.
@@ -42,10 +48,11 @@ func (all *instances) acquire(service string, picked *registry.Instance) *instan
 	e := endpointOf(picked)
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	i, known := all.services[service][e]
+	listed, known := all.services[service][e]
 	if !known {
 		return nil
 	}
+	i := listed.called
 	generation := all.identity.Generation()
 	if i != nil && i.generation != generation {
 		i.remove()
@@ -60,36 +67,49 @@ func (all *instances) acquire(service string, picked *registry.Instance) *instan
 			generation:  generation,
 			pools:       map[pool.Target]*pool.Pool{},
 		}
-		all.services[service][e] = i
+		all.services[service][e] = listing{listed.registrations, i}
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.id = cmp.Or(picked.ID, i.address)
+	i.id = picked.ID
 	i.tries++
 	i.waiting++
 	return i
 }
 
-// update sets the instances of a service, and removes those that can no longer be called.
-func (all *instances) update(service string, registered []registry.Instance) {
+// update takes over the changes of a service, and removes the instances that can no longer be called.
+func (all *instances) update(service string, changes []roster.Change) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	old := all.services[service]
-	next := make(map[endpoint]*instance, len(registered))
-	for n := range registered {
-		if e := endpointOf(&registered[n]); registered[n].Discoverable() {
-			next[e] = old[e]
+	if all.services[service] == nil {
+		all.services[service] = map[endpoint]listing{}
+	}
+	listings := all.services[service]
+	count := func(registered *registry.Instance, difference int) {
+		if registered == nil || !registered.Discoverable() {
+			return
+		}
+		e := endpointOf(registered)
+		listed := listings[e]
+		listed.registrations += difference
+		if listed.registrations > 0 {
+			listings[e] = listed
+			return
+		}
+		delete(listings, e)
+		if listed.called != nil {
+			listed.called.delayDrain()
+			listed.called.remove()
 		}
 	}
-	all.services[service] = next
-	if len(next) == 0 {
+	for _, c := range changes { // Additions come first, so that an endpoint that stays keeps its connections.
+		count(c.New, 1)
+	}
+	for _, c := range changes {
+		count(c.Old, -1)
+	}
+	if len(listings) == 0 {
 		delete(all.services, service)
-	}
-	for e, i := range old {
-		if i != next[e] {
-			i.delayDrain()
-			i.remove()
-		}
 	}
 }
 
@@ -97,8 +117,8 @@ func (all *instances) closeIdle() {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	for _, service := range all.services {
-		for _, i := range service {
-			if i != nil {
+		for _, listed := range service {
+			if i := listed.called; i != nil {
 				i.mu.Lock()
 				i.closeUnused()
 				i.mu.Unlock()

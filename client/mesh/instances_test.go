@@ -20,6 +20,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/internal/testutil/sourcetest"
 	"github.com/musterhq/muster/lb"
@@ -58,9 +59,26 @@ func TestRunningCallSurvivesRemoval(t *testing.T) {
 
 // poolsWithInstance returns pools that know one instance of payments.
 func poolsWithInstance(base *http.Transport) *instances {
-	p := &instances{base: base, source: sourcetest.Empty(), services: map[string]map[endpoint]*instance{}}
-	p.update("payments", []registry.Instance{{Address: "10.0.0.1", Port: 80, Status: registry.Healthy}})
+	p := &instances{base: base, source: sourcetest.Empty(), services: map[string]map[endpoint]listing{}}
+	p.update("payments", []roster.Change{{New: pooledInstance()}})
 	return p
+}
+
+func pooledInstance() *registry.Instance {
+	return &registry.Instance{Address: "10.0.0.1", Port: 80, Status: registry.Healthy}
+}
+
+func TestPoolStaysWhileAnyInstanceHasItsAddress(t *testing.T) {
+	p := poolsWithInstance(defaultBase())
+	first := p.acquire("payments", pooledInstance())
+	for name, changes := range map[string][]roster.Change{
+		"a change":      {{Old: pooledInstance(), New: pooledInstance()}},
+		"a replacement": {{Old: pooledInstance()}, {New: pooledInstance()}},
+	} {
+		if p.update("payments", changes); p.acquire("payments", pooledInstance()) != first {
+			t.Errorf("the pool was lost by %s", name)
+		}
+	}
 }
 
 func TestRemovedInstanceHasNoPool(t *testing.T) {
@@ -68,7 +86,7 @@ func TestRemovedInstanceHasNoPool(t *testing.T) {
 	if p.acquire("payments", &registry.Instance{Address: "10.0.0.1", Port: 80}) == nil {
 		t.Error("a known instance has no pool")
 	}
-	p.update("payments", nil)
+	p.update("payments", []roster.Change{{Old: pooledInstance()}})
 	if p.acquire("payments", &registry.Instance{Address: "10.0.0.1", Port: 80}) != nil {
 		t.Error("a removed instance has a pool")
 	}

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -179,7 +178,7 @@ func (d *Dialer) startTry(ctx context.Context, network, service string, query lb
 	t.ctx, t.cancel = context.WithCancelCause(ctx)
 	t.slowThreshold = slowAfter(ctx, t.start, slowConnection)
 	t.slowAt = t.start.Add(t.slowThreshold)
-	query.Tried.Add(cmp.Or(picked.Instance().ID, addressOf(picked.Instance())))
+	query.Tried.Add(picked.Instance().ID)
 	return t, nil
 }
 
@@ -225,7 +224,7 @@ func (t *dialTry) discard() {
 // handOver returns the connection for the caller. It ends its call when it is closed.
 func (t *dialTry) handOver() net.Conn {
 	i := t.picked.Instance()
-	peer := deadpeer.Instance{Balancer: t.dialer.balancer, Service: t.service, ID: cmp.Or(i.ID, addressOf(i))}
+	peer := deadpeer.Instance{Balancer: t.dialer.balancer, Service: t.service, ID: i.ID}
 	t.dialer.watchdog.Watch(t.conn, peer)
 	call := connCall{
 		report: t.dialer.counter.StartConnection(t.service, t.forReport(), func() bool { return hasEnded(t.conn) }),

@@ -11,6 +11,7 @@ import (
 	"github.com/musterhq/muster/internal/client/deadpeer"
 	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/internal/escape"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/lb/traffic"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/mtls"
@@ -107,7 +108,7 @@ func New(source lb.Source, opts ...Option) (*Transport, error) {
 		source:   source,
 		watchdog: deadpeer.New(source.Logger()),
 		identity: mtls.IdentityOf(source),
-		services: map[string]map[endpoint]*instance{},
+		services: map[string]map[endpoint]listing{},
 	}
 	t.counter = traffic.CounterOf(source)
 	var err error
@@ -217,8 +218,8 @@ func (t *Transport) service(name string) *service {
 
 // instancesChanged closes the connections of removed instances, and frees a service that is no
 // longer in use.
-func (t *Transport) instancesChanged(service string, instances []registry.Instance, inUse bool) {
-	t.instances.update(service, instances)
+func (t *Transport) instancesChanged(service string, changes []roster.Change, inUse bool) {
+	t.instances.update(service, changes)
 	if !inUse {
 		t.services.Delete(service)
 	}

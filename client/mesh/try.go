@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -65,7 +64,7 @@ func (c *call) startTry() (*try, error) {
 		c.removeUntrustedPin(t.picked.Policy())
 	}
 	c.tries++
-	c.tried.Add(cmp.Or(t.picked.Instance().ID, t.instance.address))
+	c.tried.Add(t.picked.Instance().ID)
 
 	t.start = time.Now()
 	t.pool = t.instance.poolFor(pool.TargetOf(c.req))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/musterhq/muster/api"
 	"github.com/musterhq/muster/fsm"
+	lbroster "github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/internal/testutil"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/node"
@@ -68,7 +69,7 @@ func (c *cluster) calledInstances(service string) []string {
 		snapshot.Instances = append(snapshot.Instances, *i)
 	}
 	s := balancer.Service(service)
-	s.SetSnapshot(snapshot)
+	s.SetSnapshot(lbroster.Share(snapshot, nil))
 	called := map[string]bool{}
 	for range 1000 { // The smallest share is 5%.
 		if call, err := s.Acquire(c.Context(), lb.Query{}); err == nil {

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -38,12 +39,16 @@ type Keeper struct {
 	Filter  *registry.Filter // the caller uses only instances that match; can be nil
 	Logger  *slog.Logger     // can be nil
 
-	used    map[string]*usedInstance // by ID
-	keeping bool
+	instances roster.List
+	healthy   int                       // instances that match the filter, and that the registry lists as healthy
+	former    map[string]*formerHealthy // by ID
+	keeping   bool
 }
 
-type usedInstance struct {
-	instance    *registry.Instance // its last healthy version, which has a lease
+// formerHealthy is an instance that the caller was using, and that is no longer healthy.
+type formerHealthy struct {
+	current     *registry.Instance
+	kept        *registry.Instance // its last healthy version, which has a lease, with Expired set
 	unusedSince time.Time          // zero while it gets calls
 	dropped     bool               // a connection or a check has failed, so another process may have its address
 }
@@ -54,65 +59,80 @@ type usedInstance struct {
 //
 // An instance that has failed since about its last heartbeat is not kept until it was healthy again,
 // even if its address accepts connections.
-func (k *Keeper) Apply(instances []registry.Instance, failed FailedWithin) []registry.Instance {
-	healthy, expired := k.remember(instances, failed)
-	result, kept := instances, 0
-	if len(expired) > healthy {
-		result = slices.Clone(instances)
-		for _, n := range expired {
-			u := k.used[instances[n].ID]
-			if u.dropped {
-				continue
+func (k *Keeper) Apply(instances roster.List, failed FailedWithin) roster.List {
+	for _, change := range instances.Since(k.instances) {
+		k.remember(change)
+	}
+	k.instances = instances
+	var kept []*registry.Instance
+	if expired := k.review(failed); len(expired) > k.healthy {
+		for _, f := range expired {
+			if !f.dropped {
+				f.unusedSince = time.Time{}
+				kept = append(kept, f.kept)
 			}
-			result[n] = *u.instance
-			u.unusedSince = time.Time{}
-			result[n].Expired = true
-			kept++
 		}
 	}
-	k.log(kept, healthy)
-	return result
+	k.log(len(kept))
+	return instances.With(nil, kept)
 }
 
-func (k *Keeper) matches(i *registry.Instance) bool { return k.Filter == nil || k.Filter.Match(i) }
+// isHealthy reports whether the caller uses an instance without keeping it. i can be nil.
+func (k *Keeper) isHealthy(i *registry.Instance) bool {
+	if i == nil || !i.Discoverable() {
+		return false
+	}
+	return k.Filter == nil || k.Filter.Match(i)
+}
 
-// remember updates k.used. Of the instances that the caller was using, it returns how many are
-// healthy, and the positions of the expired ones.
-func (k *Keeper) remember(instances []registry.Instance, failed FailedWithin) (healthy int, expired []int) {
-	used := make(map[string]*usedInstance, len(k.used))
-	for n := range instances {
-		i := &instances[n]
-		if i.Discoverable() && k.matches(i) {
-			healthy++
-			if i.Lease != nil {
-				used[i.ID] = &usedInstance{instance: i}
-			}
+func (k *Keeper) remember(c roster.Change) {
+	wasHealthy, isHealthy := k.isHealthy(c.Old), k.isHealthy(c.New)
+	if wasHealthy {
+		k.healthy--
+	}
+	if isHealthy {
+		k.healthy++
+	}
+	isSameProcess := c.Old != nil && c.New != nil && c.Old.Incarnation == c.New.Incarnation
+	switch {
+	case isHealthy || !isSameProcess:
+		delete(k.former, c.ID)
+	case wasHealthy && c.Old.Lease != nil:
+		kept := *c.Old
+		kept.Expired = true
+		if k.former == nil {
+			k.former = map[string]*formerHealthy{}
+		}
+		k.former[c.ID] = &formerHealthy{current: c.New, kept: &kept}
+	case k.former[c.ID] != nil:
+		k.former[c.ID].current = c.New
+	}
+}
+
+// review forgets or drops instances of k.former. It returns those that have only expired.
+func (k *Keeper) review(failed FailedWithin) (expired []*formerHealthy) {
+	now := time.Now()
+	for id, f := range k.former {
+		ttl := time.Duration(f.kept.Lease.TTL)
+		if f.unusedSince.IsZero() {
+			f.unusedSince = now
+		}
+		if now.Sub(f.unusedSince) > forgetAfter+ttl {
+			delete(k.former, id)
 			continue
 		}
-		u := k.used[i.ID]
-		if u == nil || u.instance.Incarnation != i.Incarnation {
-			continue
-		}
-		if u.unusedSince.IsZero() {
-			u.unusedSince = time.Now()
-		}
-		if time.Since(u.unusedSince) > forgetAfter+time.Duration(u.instance.Lease.TTL) {
-			continue
-		}
-		used[i.ID] = u
-		hasFailedCheck := slices.ContainsFunc(i.Checks, isUnhealthy)
-		u.dropped = u.dropped || hasFailedCheck || failed(i.ID, sinceHeartbeat*time.Duration(u.instance.Lease.TTL))
-		if i.OnlyExpired() {
-			expired = append(expired, n)
+		hasFailedCheck := slices.ContainsFunc(f.current.Checks, isUnhealthy)
+		f.dropped = f.dropped || hasFailedCheck || failed(id, sinceHeartbeat*ttl)
+		if f.current.OnlyExpired() {
+			expired = append(expired, f)
 		}
 	}
-	k.used = used
-	return healthy, expired
+	return expired
 }
 
 func isUnhealthy(c registry.Check) bool { return c.Status == registry.Unhealthy }
 
-func (k *Keeper) log(kept, healthy int) {
+func (k *Keeper) log(kept int) {
 	wasKeeping := k.keeping
 	k.keeping = kept > 0
 	switch {
@@ -120,9 +140,9 @@ func (k *Keeper) log(kept, healthy int) {
 	case k.keeping:
 		k.Logger.Warn("keeping expired instances in rotation because most of the service's leases have expired",
 			"hint", "the instances may still be healthy; check whether their heartbeats can reach the registry",
-			"service", k.Service, "kept", kept, "healthy", healthy)
+			"service", k.Service, "kept", kept, "healthy", k.healthy)
 	default:
 		k.Logger.Info("no longer keeping expired instances in rotation",
-			"service", k.Service, "healthy", healthy)
+			"service", k.Service, "healthy", k.healthy)
 	}
 }

@@ -7,13 +7,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/registry"
 )
 
 // instancesOf returns one instance for each letter. h is healthy. All others have expired: e only that, u is also
 // unreachable, m in maintenance, c has a failed check, r has reported a failure, and n is a new process. A dash is a
 // deregistered instance.
-func instancesOf(states string) (list []registry.Instance) {
+func instancesOf(states string) (list roster.List) {
 	for n, state := range states {
 		i := registry.Instance{ID: strconv.Itoa(n), Status: registry.Unhealthy, Expired: true}
 		i.Lease = &registry.Lease{TTL: registry.Duration(15 * time.Second)}
@@ -31,7 +32,7 @@ func instancesOf(states string) (list []registry.Instance) {
 		case 'n':
 			i.Incarnation++
 		}
-		list = append(list, i)
+		list = append(list, &i)
 	}
 	return list
 }
@@ -59,7 +60,7 @@ func TestWhichInstancesAreKept(t *testing.T) {
 			if c.filter != "" {
 				k.Filter, _ = registry.CompileFilter(c.filter)
 			}
-			var last []registry.Instance
+			var last roster.List
 			for step := range strings.FieldsSeq(c.steps) {
 				time.Sleep(5 * time.Second)
 				if step == "wait" {

@@ -8,7 +8,6 @@ import (
 	"slices"
 
 	"github.com/musterhq/muster/internal/registry/sitecopy"
-	"github.com/musterhq/muster/internal/registry/weight"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -48,13 +47,19 @@ func AwaitsAcceptance(policy *registry.Policy, i *registry.Instance) bool {
 	return isMeantToServe && !IsAccepted(policy, i)
 }
 
-// WithoutInvalidVersions returns the healthy candidates of a call without those that have a
-// [VersionProblem], unless all are rejected. A [registry.Split] can't exclude them, because an empty
-// version has the same name there as a missing one. It does not change the list.
+// SkipsInvalidVersions reports whether calls skip those of the healthy candidates that have a
+// [VersionProblem]. They do unless all are rejected. A [registry.Split] can't exclude such instances,
+// because an empty version has the same name there as a missing one. The policy can be nil.
+func SkipsInvalidVersions[T any](policy *registry.Policy, healthy []T, instanceOf func(T) *registry.Instance) bool {
+	isAlternative := func(c T) bool { return !IsRejected(policy, instanceOf(c)) }
+	return policy.RolloutDuration() != 0 && slices.ContainsFunc(healthy, isAlternative)
+}
+
+// WithoutInvalidVersions returns the healthy candidates of a call without those that
+// [SkipsInvalidVersions] excludes. It does not change the list.
 func WithoutInvalidVersions[T any](policy *registry.Policy, healthy []T, instanceOf func(T) *registry.Instance) []T {
 	isInvalid := func(c T) bool { return VersionProblem(policy, instanceOf(c)) != nil }
-	isAlternative := func(c T) bool { return !IsRejected(policy, instanceOf(c)) }
-	if !slices.ContainsFunc(healthy, isInvalid) || !slices.ContainsFunc(healthy, isAlternative) {
+	if !slices.ContainsFunc(healthy, isInvalid) || !SkipsInvalidVersions(policy, healthy, instanceOf) {
 		return healthy
 	}
 	return slices.DeleteFunc(slices.Clone(healthy), isInvalid)
@@ -113,41 +118,4 @@ func isNewer(policy *registry.Policy, a, b *registry.Instance) bool {
 		return !isAccepted
 	}
 	return a.ID > b.ID
-}
-
-// ForCalls prepares all instances of a service for a load balancer. It marks as being in
-// maintenance those that are [Stale], and those that the access rules make callers skip. It gives
-// each the weight that it counts with; see package weight. It does not change the list. The policy
-// can be nil.
-func ForCalls(policy *registry.Policy, instances []registry.Instance) []registry.Instance {
-	all := func(yield func(*registry.Instance) bool) {
-		for n := range instances {
-			if !yield(&instances[n]) {
-				return
-			}
-		}
-	}
-	isStale := Stale(policy, all)
-	scale := weight.ScaleOf(all)
-
-	var changed []registry.Instance
-	for n := range instances {
-		i := &instances[n]
-		scaled := scale.Apply(i)
-		stale := isStale(i)
-		if scaled == i && !stale {
-			continue
-		}
-		if changed == nil {
-			changed = slices.Clone(instances)
-		}
-		changed[n] = *scaled
-		if stale {
-			changed[n].Maintenance = registry.Maintenance{Enabled: true, Reason: StaleReason}
-		}
-	}
-	if changed != nil {
-		instances = changed
-	}
-	return policy.AccessRules().Callable(instances)
 }

@@ -36,23 +36,47 @@ const Unchanged Scale = 1
 
 // ScaleOf returns the scale for a service, given all its instances.
 func ScaleOf(instances iter.Seq[*registry.Instance]) Scale {
-	var hasConsulInstance bool
-	var others, sum int
+	var t Tally
 	for i := range instances {
-		switch {
-		case !isFromConsul(i):
-			others++
-			sum += cmp.Or(max(i.Weight, 0), registry.DefaultWeight) // A static list is not normalized.
-		case i.Weight == ConsulDefault:
-			hasConsulInstance = true
-		default:
-			return Unchanged
+		if t.add(i, 1); t.explicit > 0 {
+			break // No other instance can change the result.
 		}
 	}
-	if !hasConsulInstance || others == 0 {
+	return t.Scale()
+}
+
+// Tally follows the scale of a service while its instances change. The zero value has no instances.
+type Tally struct {
+	byDefault, explicit int // instances from Consul with the weight 1, and with another
+	others, otherWeight int // the number of the other instances, and the sum of their weights
+}
+
+// Replace counts an instance instead of another. Either can be nil.
+func (t *Tally) Replace(old, current *registry.Instance) {
+	t.add(old, -1)
+	t.add(current, 1)
+}
+
+func (t *Tally) add(i *registry.Instance, times int) {
+	switch {
+	case i == nil:
+	case !isFromConsul(i):
+		t.others += times
+		t.otherWeight += times * cmp.Or(max(i.Weight, 0), registry.DefaultWeight) // A static list is not normalized.
+	case i.Weight == ConsulDefault:
+		t.byDefault += times
+	default:
+		t.explicit += times
+	}
+}
+
+// Scale returns the scale for the instances that are counted.
+func (t *Tally) Scale() Scale {
+	allHaveDefault := t.byDefault > 0 && t.explicit == 0
+	if !allHaveDefault || t.others == 0 {
 		return Unchanged
 	}
-	return Scale(math.Round(float64(sum) / float64(others)))
+	return Scale(math.Round(float64(t.otherWeight) / float64(t.others)))
 }
 
 // Apply returns an instance with the weights that it counts with. That is i itself, or a shallow
