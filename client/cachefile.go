@@ -20,8 +20,13 @@ import (
 
 const (
 	cacheFileFormat  = 2
-	cacheFileDelay   = time.Second // time to collect changes before the file is written
-	maxCacheFileSize = 256 << 20   // bytes
+	maxCacheFileSize = 256 << 20 // bytes
+
+	// Changes are collected before the file is written. Writing takes time in proportion to the
+	// instances, so the delay grows with them. Otherwise it would be most of the cost of a change.
+	cacheFileDelay    = time.Second
+	delayPerInstance  = 5 * time.Millisecond
+	maxCacheFileDelay = 30 * time.Second
 )
 
 type cacheFile struct {
@@ -35,6 +40,14 @@ type cacheFile struct {
 type savedCache struct {
 	services []savedService
 	nodes    []string
+}
+
+// nextDelay returns how long to collect changes before the next version is written.
+func (c savedCache) nextDelay() (delay time.Duration) {
+	for _, s := range c.services {
+		delay += time.Duration(len(s.Instances)) * delayPerInstance
+	}
+	return min(max(delay, cacheFileDelay), maxCacheFileDelay)
 }
 
 type savedService struct {
@@ -143,6 +156,7 @@ func (c *cache) saved() savedCache {
 // It logs only the first of a series of errors.
 func (c *Client) saveCacheFile(ctx context.Context) {
 	failing := false
+	delay := cacheFileDelay // A client that has just started has no file yet, or an old one.
 	for {
 		select {
 		case <-c.cache.unsaved:
@@ -153,8 +167,10 @@ func (c *Client) saveCacheFile(ctx context.Context) {
 				return
 			}
 		}
-		concurrent.Sleep(ctx, cacheFileDelay)
-		err := writeCacheFile(c.config.CacheFile, c.cache.saved())
+		concurrent.Sleep(ctx, delay)
+		saved := c.cache.saved()
+		delay = saved.nextDelay()
+		err := writeCacheFile(c.config.CacheFile, saved)
 		if err != nil && !failing {
 			c.config.Logger.Warn("failed to write cache file", "file", c.config.CacheFile, "error", err)
 		}
