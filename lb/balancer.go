@@ -286,7 +286,7 @@ func (s *Service) SetSnapshot(snapshot roster.Snapshot) {
 //
 // However, if connections to all instances are timing out, the balancer limits concurrent tries so
 // that they do not pile up. A first try can then also fail with ErrOpen.
-func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
+func (s *Service) Acquire(ctx context.Context, q Query) (call Call, err error) {
 	c, err := s.balancer.candidatesOf(ctx, s.name)
 	if err != nil {
 		return Call{}, err
@@ -296,10 +296,11 @@ func (s *Service) Acquire(ctx context.Context, q Query) (Call, error) {
 		return Call{}, AddCacheError(selected.err, s.balancer.source, s.name)
 	}
 	if selected.policy == nil {
-		return c.acquireAmong(selected.groups, &q, s.balancer.now())
+		err = c.acquireAmong(&call, selected.groups, &q, s.balancer.now())
+		return call, err
 	}
 	q.sticky = stickyValue(selected.policy.Sticky, q.Header)
-	call, err := c.acquire(selected, &q, s.balancer.now())
+	err = c.acquire(&call, selected, &q, s.balancer.now())
 	call.policy = selected.policy
 	call.keyed = q.keyOrSticky() != ""
 	return call, err

@@ -128,21 +128,25 @@ type Call struct {
 	responded bool // the outcome was counted
 }
 
-// newCall counts a call to an endpoint.
-func (e *endpoint) newCall(q *Query, now time.Duration, permit breaker.Permit) Call {
+// begin counts a call to an endpoint of the view.
+func (v *view) begin(call *Call, e *endpoint, q *Query, now time.Duration) {
+	call.endpoint = e
+	call.affinityKey = e.service.affinityKey(q)
+	call.start = now
+	call.stream = q.Stream
+	call.running = true
 	e.inFlight.calls.Add(1)
 	e.service.inFlight.calls.Add(1)
-	if !q.Stream {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		e.recent.begin(now)
-		e.pending.add(now)
-		e.inFlight.waiting.Add(1)
-		e.service.inFlight.waiting.Add(1)
+	if q.Stream {
+		return
 	}
-	return Call{
-		endpoint: e, affinityKey: e.service.affinityKey(q), permit: permit, start: now, stream: q.Stream, running: true,
-	}
+	call.peers = v // A stream would keep an outdated view in memory for as long as it lasts.
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.recent.begin(now)
+	e.pending.add(now)
+	e.inFlight.waiting.Add(1)
+	e.service.inFlight.waiting.Add(1)
 }
 
 // Instance returns the selected instance. The result is shared and must not be modified.

@@ -52,7 +52,7 @@ func (v *view) hasTooManyOpenBreakers() bool {
 }
 
 // acquireIgnoringBreakers begins a call at an untried endpoint, whatever its breaker says.
-func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool) {
+func (v *view) acquireIgnoringBreakers(call *Call, q *Query, now time.Duration) bool {
 	remaining := slices.DeleteFunc(slices.Clone(v.all), func(e *endpoint) bool { return q.Tried.Has(e.id) })
 	for len(remaining) > 0 {
 		e := pickIgnoringBreakers(remaining, q, now)
@@ -61,15 +61,14 @@ func (v *view) acquireIgnoringBreakers(q *Query, now time.Duration) (Call, bool)
 			remaining = slices.DeleteFunc(remaining, func(other *endpoint) bool { return other == e })
 			continue
 		}
-		call, err := e.tryBreaker(q, now) // Only calls that a breaker has admitted can close it.
-		if err != nil {
-			call = e.newCall(q, now, breaker.Permit{})
+		if v.tryBreaker(call, e, q, now) != nil { // Only calls that a breaker has admitted can close it.
+			v.begin(call, e, q, now)
 		}
 		call.holdsDialSlot = needsDialSlot
 		call.lastResort = !v.hasUsableEndpoint()
-		return call, true
+		return true
 	}
-	return Call{}, false
+	return false
 }
 
 // pickIgnoringBreakers picks by cost, whatever the strategy is: without the circuit breakers,

@@ -8,29 +8,20 @@ import (
 )
 
 // acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
-func (v *view) acquire(q *Query, now time.Duration) (Call, error) {
-	call, err := v.acquireBest(q, now)
-	if !q.Stream { // A stream would keep an outdated view in memory for as long as it lasts.
-		call.peers = v
-	}
-	return call, err
-}
-
-func (v *view) acquireBest(q *Query, now time.Duration) (Call, error) {
+//
+// This and the other steps of [Service.Acquire] fill in one call, because returning it through all of
+// them takes a fifth of the time. They leave it unchanged if they fail.
+func (v *view) acquire(call *Call, q *Query, now time.Duration) error {
 	// Usually most breakers are closed, and there is no need to look at each of them. If that has
 	// changed since the view was published, the call continues below.
 	mostAreClosed := 2*v.closedAtPublish() > len(v.all)
-	if mostAreClosed {
-		if call, err := v.acquireWithBreakers(q, now); err == nil {
-			return call, nil
-		}
+	if mostAreClosed && v.acquireWithBreakers(call, q, now) == nil {
+		return nil
 	}
-	if v.hasTooManyOpenBreakers() {
-		if call, ok := v.acquireIgnoringBreakers(q, now); ok {
-			return call, nil
-		}
+	if v.hasTooManyOpenBreakers() && v.acquireIgnoringBreakers(call, q, now) {
+		return nil
 	}
-	return v.acquireWithBreakers(q, now)
+	return v.acquireWithBreakers(call, q, now)
 }
 
 // closedAtPublish returns how many circuit breakers were closed when the view was published.
@@ -42,10 +33,10 @@ func (v *view) closedAtPublish() int {
 }
 
 // acquireWithBreakers begins a call at an endpoint whose circuit breaker admits it.
-func (v *view) acquireWithBreakers(q *Query, now time.Duration) (Call, error) {
+func (v *view) acquireWithBreakers(call *Call, q *Query, now time.Duration) error {
 	if e := v.drawHalfOpen(); e != nil && q.canProbe(e) {
-		if call, err := e.tryBreaker(q, now); err == nil {
-			return call, nil
+		if v.tryBreaker(call, e, q, now) == nil {
+			return nil
 		}
 	}
 	// A breaker may have opened since the candidates were published. Then let the strategy choose
@@ -55,8 +46,8 @@ func (v *view) acquireWithBreakers(q *Query, now time.Duration) (Call, error) {
 		if e == nil {
 			break
 		}
-		if call, err := e.tryBreaker(q, now); err == nil {
-			return call, nil
+		if v.tryBreaker(call, e, q, now) == nil {
+			return nil
 		}
 	}
 	rejection := ErrAllTried
@@ -64,31 +55,29 @@ func (v *view) acquireWithBreakers(q *Query, now time.Duration) (Call, error) {
 		if q.Tried.Has(e.id) {
 			continue
 		}
-		call, err := e.tryBreaker(q, now)
-		if err == nil {
-			return call, nil
+		if rejection = v.tryBreaker(call, e, q, now); rejection == nil {
+			return nil
 		}
-		rejection = err
 	}
-	return Call{}, rejection
+	return rejection
 }
 
 // canProbe reports whether the call can be the probe of an endpoint without waiting for it.
 func (q *Query) canProbe(e *endpoint) bool { return !q.Tried.Has(e.id) && !q.Connecting[e.id] }
 
 // tryBreaker begins a call if the circuit breaker of the endpoint admits it.
-func (e *endpoint) tryBreaker(q *Query, now time.Duration) (Call, error) {
-	if e.breaker == nil {
-		return e.newCall(q, now, breaker.Permit{}), nil
+func (v *view) tryBreaker(call *Call, e *endpoint, q *Query, now time.Duration) error {
+	if e.breaker != nil {
+		var err error
+		if call.permit, err = e.breaker.Allow(); err != nil {
+			return err
+		}
+		if q.Stream && !q.Dial {
+			call.permit.SucceedAfter(MinResponseWait)
+		}
 	}
-	p, err := e.breaker.Allow()
-	if err != nil {
-		return Call{}, err
-	}
-	if q.Stream && !q.Dial {
-		p.SucceedAfter(MinResponseWait)
-	}
-	return e.newCall(q, now, p), nil
+	v.begin(call, e, q, now)
+	return nil
 }
 
 // breakerChanged records the event and wakes the maintenance loop, which moves the endpoint to

@@ -108,40 +108,40 @@ func (s *serviceState) groupsWithShares(key viewKey, split registry.Split, set *
 }
 
 // acquire begins a call at the version that it is pinned to, or else as the split says.
-func (c *candidates) acquire(selected *selection, q *Query, now time.Duration) (Call, error) {
+func (c *candidates) acquire(call *Call, selected *selection, q *Query, now time.Duration) error {
 	if q.Baseline {
-		return c.acquireAmong(selected.baseline, q, now)
+		return c.acquireAmong(call, selected.baseline, q, now)
 	}
 	if pinned := selected.pinnedView(q); pinned != nil {
 		// Somebody who tests a version must see its errors.
 		// So the call goes elsewhere only if the version is not running.
-		call, err := pinned.acquire(q, now)
+		err := pinned.acquire(call, q, now)
 		if err == nil {
 			call.pinned = true
-			return call, nil
+			return nil
 		}
 		if pinned.hasReachableEndpoint() {
-			return Call{}, c.noCandidate(err)
+			return c.noCandidate(err)
 		}
 	}
-	return c.acquireAmong(selected.groupsFor(q), q, now)
+	return c.acquireAmong(call, selected.groupsFor(q), q, now)
 }
 
 // acquireAmong begins a call in the first group that accepts it.
-func (c *candidates) acquireAmong(groups []group, q *Query, now time.Duration) (Call, error) {
+func (c *candidates) acquireAmong(call *Call, groups []group, q *Query, now time.Duration) error {
 	rejection := ErrAllTried
 	for _, g := range groups {
-		call, err := g.acquire(q, now)
+		err := g.acquire(call, q, now)
 		if err == nil {
 			call.lastResort = call.lastResort && !slices.ContainsFunc(groups, group.hasUsableEndpoint)
 			call.onCanary = g.isCanary && len(groups) > 1
-			return call, nil
+			return nil
 		}
 		if !errors.Is(err, ErrAllTried) {
 			rejection = err
 		}
 	}
-	return Call{}, c.noCandidate(rejection)
+	return c.noCandidate(rejection)
 }
 
 // pinnedView returns the candidates of the version that a request names, or nil.
