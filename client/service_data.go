@@ -66,10 +66,12 @@ func (d *serviceData) discover() ([]registry.Instance, error) {
 	case d.healthy == 0:
 		return nil, registry.NoHealthyInstances(d.service, len(d.instances), d.instances[0])
 	}
-	healthy := make([]registry.Instance, 0, d.healthy)
+	healthy := make([]registry.Instance, d.healthy)
+	n := 0
 	for _, i := range d.instances {
 		if i.Discoverable() {
-			healthy = append(healthy, *i)
+			healthy[n] = *i
+			n++
 		}
 	}
 	return healthy, nil
