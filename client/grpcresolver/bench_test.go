@@ -18,12 +18,14 @@ func benchmarkService(b *testing.B, run func(b *testing.B, dial func() *grpc.Cli
 	for _, traced := range []bool{false, true} {
 		for _, instances := range []int{3, 300} {
 			b.Run(fmt.Sprintf("traced=%t/instances=%d", traced, instances), func(b *testing.B) {
+				var serving []grpc.ServerOption
 				if traced {
 					installTracer(b)
+					serving = append(serving, grpcresolver.ServerOption())
 				}
 				reg := registry.New()
 				for n := range instances {
-					s := startServer(b, fmt.Sprint(n), grpcresolver.ServerOption())
+					s := startServer(b, fmt.Sprint(n), serving...)
 					if _, err := reg.Register(s.instance()); err != nil {
 						b.Fatal(err)
 					}

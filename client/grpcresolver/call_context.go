@@ -22,14 +22,16 @@ type callOptions struct {
 type callOptionsKey struct{}
 
 func callOptionsOf(ctx context.Context) callOptions {
-	o, _ := ctx.Value(callOptionsKey{}).(callOptions)
-	return o
+	if o, ok := ctx.Value(callOptionsKey{}).(*callOptions); ok {
+		return *o
+	}
+	return callOptions{}
 }
 
 func withCallOption(ctx context.Context, set func(*callOptions)) context.Context {
 	o := callOptionsOf(ctx)
 	set(&o)
-	return context.WithValue(ctx, callOptionsKey{}, o)
+	return context.WithValue(ctx, callOptionsKey{}, &o)
 }
 
 // WithKey returns a copy of ctx that carries an affinity key, such as a user ID. With the

@@ -13,7 +13,7 @@ import (
 
 // callTimer ends an invocation at the timeouts of the policy. A deadline of the context can't do
 // that, because gRPC has the context before the timeouts are known. It is safe for concurrent use.
-// The methods that tries use accept a nil timer, which never expires.
+// A nil timer never expires.
 type callTimer struct {
 	mu         sync.Mutex
 	cancel     context.CancelFunc // of the current invocation
@@ -23,12 +23,23 @@ type callTimer struct {
 	tryEnd     time.Time // zero without a timeout, and between tries
 }
 
-// begin prepares the timer for an invocation.
-func (t *callTimer) begin(cancel context.CancelFunc) {
+// limit runs an invocation, and ends it at the timeouts.
+func (t *callTimer) limit(ctx context.Context, invoke func(context.Context) error) error {
+	if t == nil {
+		return invoke(ctx)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	t.update(func() {
 		t.cancel = cancel
 		t.tryEnd = time.Time{}
 	})
+	defer t.update(func() { t.cancel = nil })
+	err := invoke(timedContext{ctx, t})
+	if timeout := t.timeoutBehind(err); timeout != nil {
+		return status.FromContextError(timeout).Err()
+	}
+	return err
 }
 
 func (t *callTimer) startCall(limits retry.Limits) {
@@ -42,9 +53,6 @@ func (t *callTimer) startTry() { t.update(func() { t.tryEnd = endAfter(t.tryTime
 
 // endTry is called if a try has ended in time.
 func (t *callTimer) endTry() { t.update(func() { t.tryEnd = time.Time{} }) }
-
-// stop is called when an invocation has returned.
-func (t *callTimer) stop() { t.update(func() { t.cancel = nil }) }
 
 // update makes a change, and sets the timer to the next timeout.
 func (t *callTimer) update(change func()) {
@@ -63,6 +71,9 @@ func (t *callTimer) update(change func()) {
 }
 
 func (t *callTimer) isCallOver() bool {
+	if t == nil {
+		return false
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return hasPassed(t.callEnd)

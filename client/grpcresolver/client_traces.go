@@ -97,12 +97,12 @@ func missingTraceHeaders(ctx context.Context) metadata.MD {
 // withoutStaleTraceHeaders removes the outgoing metadata that the trace in ctx supersedes. A server
 // that forwards its incoming metadata has such headers, and a picker can only add values.
 func withoutStaleTraceHeaders(ctx context.Context) context.Context {
-	headers := traceHeaders(ctx)
-	if len(headers) == 0 {
-		return ctx
-	}
 	md, ok := metadata.FromOutgoingContext(ctx)
 	if !ok {
+		return ctx
+	}
+	headers := traceHeaders(ctx)
+	if len(headers) == 0 {
 		return ctx
 	}
 	for key := range headers {

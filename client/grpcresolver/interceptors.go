@@ -3,12 +3,16 @@ package grpcresolver
 import (
 	"context"
 	"math/rand/v2"
+	"path"
 	"strings"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"github.com/musterhq/muster/internal/client/retry"
 	"github.com/musterhq/muster/lb"
 	"github.com/musterhq/muster/registry"
 )
@@ -24,31 +28,43 @@ type callState struct {
 
 	report  *callReport  // nil in a streaming call
 	limited *limitedCall // nil in a streaming call, and with [WithStream]
-	timer   *callTimer   // that of limited
+	timer   *callTimer   // that of limited; can be nil
 }
 
-// newCall returns the options of a call, with a new state.
-func newCall(ctx context.Context, opts []grpc.CallOption) callOptions {
-	o := callOptionsOf(ctx)
-	o.callState = callState{
-		tried:      &lb.Tried{},
-		seed:       rand.Uint64(),
-		trace:      &callTrace{inheritedTag: otelgrpcTag(ctx)},
-		finalError: new(atomic.Pointer[error]),
-	}
+// callContext is the context of a call that has passed an interceptor. It holds all that the pointers
+// of its [callState] refer to, so that a call needs one allocation instead of seven.
+type callContext struct {
+	context.Context
+	options callOptions
+
+	tried      lb.Tried
+	trace      callTrace
+	finalError atomic.Pointer[error]
+	report     callReport
+	limited    limitedCall
+}
+
+// newCall returns the context of a call, with a new state.
+func newCall(ctx context.Context, opts []grpc.CallOption) *callContext {
+	c := &callContext{Context: withoutStaleTraceHeaders(ctx), options: callOptionsOf(ctx)}
+	c.trace.inheritedTag = otelgrpcTag(ctx)
+	c.options.callState = callState{tried: &c.tried, seed: rand.Uint64(), trace: &c.trace, finalError: &c.finalError}
 	for _, opt := range opts {
 		if opt, ok := opt.(instanceOption); ok {
-			o.instance = opt.instance
+			c.options.instance = opt.instance
 		}
 	}
-	return o
+	return c
 }
 
-func withCall(ctx context.Context, o callOptions) context.Context {
-	return context.WithValue(withoutStaleTraceHeaders(ctx), callOptionsKey{}, o)
+func (c *callContext) Value(key any) any {
+	if key == (callOptionsKey{}) {
+		return &c.options
+	}
+	return c.Context.Value(key)
 }
 
-func isService(cc *grpc.ClientConn) bool { return strings.HasPrefix(cc.CanonicalTarget(), Scheme+":") }
+func isService(canonicalTarget string) bool { return strings.HasPrefix(canonicalTarget, Scheme+":") }
 
 // UnaryInterceptor applies the timeouts and retries of the service's policy to a unary call, sends
 // each retry to a different instance when possible, and traces the call. Interceptors that follow
@@ -58,28 +74,58 @@ func isService(cc *grpc.ClientConn) bool { return strings.HasPrefix(cc.Canonical
 func UnaryInterceptor(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
+) error {
+	return new(builder).interceptUnary(ctx, method, req, reply, cc, invoker, opts...)
+}
+
+// interceptUnary implements [UnaryInterceptor]. With the builder of the client's resolver, it also
+// knows the policy in advance, and adds the error of an outdated cache to a call that has timed out,
+// because its instance may be long gone.
+func (b *builder) interceptUnary(
+	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
+	opts ...grpc.CallOption,
 ) (err error) {
-	if !isService(cc) {
+	target := cc.CanonicalTarget()
+	if !isService(target) {
 		return invoker(ctx, method, req, reply, cc, opts...)
 	}
 	start := time.Now()
 	opts, onFinish := cutOnFinish(opts)
 	invoke := func(ctx context.Context) error { return invoker(ctx, method, req, reply, cc, opts...) }
-	o := newCall(ctx, opts)
-	o.report = &callReport{}
-	if o.stream {
-		err = invoke(withCall(ctx, o))
+	call := newCall(ctx, opts)
+	call.options.report = &call.report
+	if call.options.stream {
+		err = invoke(call)
 	} else {
-		o.timer = &callTimer{}
-		o.limited = &limitedCall{conn: cc, timer: o.timer}
-		err = o.limited.run(withCall(ctx, o), invoke)
+		call.limited.conn = cc
+		call.options.limited = &call.limited
+		if b.mayHaveTimeout(target, method) {
+			call.limited.timer = &callTimer{}
+			call.options.timer = call.limited.timer
+		}
+		err = call.limited.run(call, invoke)
 	}
-	o.trace.end(ctx, method, start, err)
-	o.report.end(time.Since(start), err)
+	call.trace.end(ctx, method, start, err)
+	call.report.end(time.Since(start), err)
 	for _, f := range onFinish {
 		f(err)
 	}
+	if status.Code(err) == codes.DeadlineExceeded {
+		_, service := parseEndpoint(path.Base(target))
+		return lb.AddCacheError(err, b.source, service)
+	}
 	return err
+}
+
+// mayHaveTimeout reports whether a call needs a [callTimer]. A call that begins just before the policy
+// gets a timeout has none.
+func (b *builder) mayHaveTimeout(target, method string) bool {
+	policy, isKnown := b.policies.Load(target)
+	if !isKnown {
+		return true
+	}
+	limits := retry.LimitsOf(policy.(*registry.Policy), method)
+	return limits.Timeout != 0 || limits.TryTimeout != 0
 }
 
 // StreamInterceptor is like [UnaryInterceptor], but for streaming calls, to which the timeouts and
@@ -88,14 +134,14 @@ func StreamInterceptor(
 	ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer,
 	opts ...grpc.CallOption,
 ) (grpc.ClientStream, error) {
-	if !isService(cc) {
+	if !isService(cc.CanonicalTarget()) {
 		return streamer(ctx, desc, cc, method, opts...)
 	}
 	start := time.Now()
-	o := newCall(ctx, opts)
+	call := newCall(ctx, opts)
 	isStreaming := desc.ClientStreams || desc.ServerStreams
-	o.stream = o.stream || isStreaming
-	stream, err := streamer(withCall(ctx, o), desc, cc, method, opts...)
-	o.trace.end(ctx, method, start, err)
+	call.options.stream = call.options.stream || isStreaming
+	stream, err := streamer(call, desc, cc, method, opts...)
+	call.trace.end(ctx, method, start, err)
 	return stream, err
 }

@@ -49,7 +49,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	o := callOptionsOf(info.Ctx)
 	query := lb.Query{
 		Key: o.key, Zone: o.zone, Filter: o.filter, Tag: p.resolver.tag,
-		Tried: o.tried, Stream: isStream(info), Header: headerFor(info.Ctx, p.policy),
+		Tried: o.tried, Stream: o.isStream(info.FullMethodName), Header: headerFor(info.Ctx, p.policy),
 		Connecting: p.connecting.ids, Seed: o.seed,
 	}
 	call, err := p.acquireInTime(info.Ctx, &query)
@@ -73,7 +73,7 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 		call.Done(lb.Outcome{Result: lb.Neutral})
 		return balancer.PickResult{}, p.reject(err)
 	}
-	return p.resolver.startTry(info, call, query.Stream, result), nil
+	return p.resolver.startTry(info, &o.callState, call, query.Stream, result), nil
 }
 
 // reject returns the error for gRPC if no instance accepts a call.
@@ -89,28 +89,27 @@ func (p *picker) reject(err error) error {
 
 // forbidRetry makes the next pick of a call fail with err, which must be a status. gRPC decides
 // about retries by itself, but it ends a call if the picker returns a status.
-func forbidRetry(ctx context.Context, err error) {
-	if final := callOptionsOf(ctx).finalError; final != nil {
-		final.Store(&err)
+func (c *callState) forbidRetry(err error) {
+	if c.finalError != nil {
+		c.finalError.Store(&err)
 	}
 }
 
-// finalErrorOf returns the error that [forbidRetry] has stored for a call, or nil.
-func finalErrorOf(ctx context.Context) error {
-	final := callOptionsOf(ctx).finalError
-	if final == nil || final.Load() == nil {
+// retryError returns the error that [callState.forbidRetry] has stored, or nil.
+func (c *callState) retryError() error {
+	if c.finalError == nil || c.finalError.Load() == nil {
 		return nil
 	}
-	return *final.Load()
+	return *c.finalError.Load()
 }
 
-// isStream reports whether a call is a stream.
+// isStream reports whether a call of a method is a stream.
 // gRPC does not tell balancers, but the interceptors and generated code know it.
-func isStream(info balancer.PickInfo) bool {
-	if o := callOptionsOf(info.Ctx); o.stream || o.tried != nil { // Only the interceptors set tried.
+func (o *callOptions) isStream(method string) bool {
+	if o.stream || o.tried != nil { // Only the interceptors set tried.
 		return o.stream
 	}
-	name := strings.Replace(strings.TrimPrefix(info.FullMethodName, "/"), "/", ".", 1)
+	name := strings.Replace(strings.TrimPrefix(method, "/"), "/", ".", 1)
 	d, _ := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(name))
 	m, ok := d.(protoreflect.MethodDescriptor)
 	return ok && (m.IsStreamingClient() || m.IsStreamingServer())
@@ -127,12 +126,12 @@ type reportingPicker struct {
 }
 
 func (p *reportingPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
-	if err := finalErrorOf(info.Ctx); err != nil {
+	o := callOptionsOf(info.Ctx)
+	if err := o.retryError(); err != nil {
 		return balancer.PickResult{}, err
 	}
-	o := callOptionsOf(info.Ctx)
 	o.trace.useTracer(info.Ctx, p.tracer)
-	o.limited.configure(info, p)
+	o.limited.configure(info, &o, p)
 	picked, err := p.Picker.Pick(info)
 	if err == nil {
 		p.metrics.Picked(info.Ctx, p.service, nil)

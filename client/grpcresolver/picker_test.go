@@ -178,7 +178,7 @@ func TestStreamMethods(t *testing.T) {
 		"/unknown.Service/Method":      false,
 		"":                             false,
 	} {
-		if isStream(balancer.PickInfo{Ctx: t.Context(), FullMethodName: method}) != want {
+		if new(callOptions).isStream(method) != want {
 			t.Errorf("%q: got %v", method, !want)
 		}
 	}

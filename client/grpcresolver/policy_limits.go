@@ -23,12 +23,12 @@ import (
 // So the limits are set at the first pick. The methods that pickers use accept a nil call, which
 // has no limits. All are safe for concurrent use.
 type limitedCall struct {
-	conn *grpc.ClientConn
+	conn  *grpc.ClientConn
+	timer *callTimer // nil if the policy is known to have no timeouts
 
 	mu        sync.Mutex
 	picker    *reportingPicker // of the first pick; nil until then
 	limits    retry.Limits
-	timer     *callTimer
 	tries     int      // that were sent
 	last      *sentTry // of the current invocation; nil if it has sent nothing
 	isRetry   bool     // whether the current invocation is not the first
@@ -40,6 +40,7 @@ type sentTry struct {
 	outcome    outcome.Outcome
 	responded  bool
 	lastResort bool
+	hasKey     bool // whether it has an idempotency key; known only if it has failed
 }
 
 // run invokes the call until it succeeds or no more retries are allowed.
@@ -59,14 +60,7 @@ func (c *limitedCall) run(ctx context.Context, invoke func(context.Context) erro
 }
 
 func (c *limitedCall) invokeOnce(ctx context.Context, invoke func(context.Context) error) (sent bool, err error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	c.timer.begin(cancel)
-	defer c.timer.stop()
-	err = invoke(timedContext{ctx, c.timer})
-	if timeout := c.timer.timeoutBehind(err); timeout != nil {
-		err = status.FromContextError(timeout).Err()
-	}
+	err = c.timer.limit(ctx, invoke)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.last != nil, err
@@ -99,7 +93,7 @@ func (c *limitedCall) claimRetry(ctx context.Context) bool {
 }
 
 // configure sets the limits at the first pick.
-func (c *limitedCall) configure(info balancer.PickInfo, p *reportingPicker) {
+func (c *limitedCall) configure(info balancer.PickInfo, o *callOptions, p *reportingPicker) {
 	if c == nil {
 		return
 	}
@@ -114,9 +108,7 @@ func (c *limitedCall) configure(info balancer.PickInfo, p *reportingPicker) {
 	}
 	p.budget.AddCall()
 	c.limits = retry.LimitsOf(p.policy, info.FullMethodName)
-	o := callOptionsOf(info.Ctx)
-	isDeclaredIdempotent := o.idempotent || c.limits.Idempotent
-	c.limits.Idempotent = isDeclaredIdempotent || hasIdempotencyKey(info.Ctx)
+	c.limits.Idempotent = c.limits.Idempotent || o.idempotent
 	if o.noRetry {
 		c.limits.Retries = 0
 	}
@@ -158,6 +150,7 @@ func (c *limitedCall) recordTry(t sentTry) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.tries++
+	c.limits.Idempotent = c.limits.Idempotent || t.hasKey
 	c.last = &t
 }
 

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,11 +14,9 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/attributes"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/serviceconfig"
-	"google.golang.org/grpc/status"
 
 	"github.com/musterhq/muster/breaker"
 	"github.com/musterhq/muster/internal/client/deadpeer"
@@ -106,24 +103,10 @@ func DialOptions(source lb.Source, opts ...Option) ([]grpc.DialOption, error) {
 		grpc.WithResolvers(b),
 		// The default config selects the balancer even with grpc.WithDisableServiceConfig.
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig":` + balancerConfig + `}`),
-		grpc.WithChainUnaryInterceptor(b.explainDeadline, UnaryInterceptor),
+		grpc.WithChainUnaryInterceptor(b.interceptUnary),
 		grpc.WithChainStreamInterceptor(StreamInterceptor),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 5 * time.Minute, Timeout: 15 * time.Second}),
 	}, nil
-}
-
-// explainDeadline adds the error of an outdated cache to a call that has timed out.
-// Its instance may be long gone.
-func (b *builder) explainDeadline(
-	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
-	opts ...grpc.CallOption,
-) error {
-	err := invoker(ctx, method, req, reply, cc, opts...)
-	if status.Code(err) == codes.DeadlineExceeded && isService(cc) {
-		_, service := parseEndpoint(path.Base(cc.CanonicalTarget()))
-		return lb.AddCacheError(err, b.source, service)
-	}
-	return err
 }
 
 // New returns a resolver builder for use with [google.golang.org/grpc.WithResolvers]. If an option
@@ -174,6 +157,8 @@ type builder struct {
 	filter            *registry.Filter // can be nil
 	serviceConfig     string
 	balancerIsDefault bool // whether gRPC's default service config selects the balancer
+
+	policies sync.Map // canonical target to its *registry.Policy, which can be nil; only while known
 }
 
 func (b *builder) Scheme() string { return Scheme }
@@ -195,7 +180,7 @@ func (b *builder) Build(
 	if config.Err != nil {
 		return nil, config.Err
 	}
-	r := &serviceResolver{builder: b, service: service, tag: tag, cc: cc, config: config}
+	r := &serviceResolver{builder: b, target: target.String(), service: service, tag: tag, cc: cc, config: config}
 	r.isInsecure = isInsecure(o)
 	r.tracer = newClientTracer(service)
 	r.budget = retry.NewBudget(0, 0)
@@ -226,6 +211,7 @@ func withoutPort(endpoint string) string {
 // serviceResolver watches one service for one gRPC client.
 type serviceResolver struct {
 	*builder
+	target  string // in its canonical form
 	service string
 	tag     string // in the target; can be empty
 	cc      resolver.ClientConn
@@ -251,7 +237,10 @@ type serviceResolver struct {
 	chooser       endpointChooser
 }
 
-func (r *serviceResolver) Close() { r.stop() }
+func (r *serviceResolver) Close() {
+	r.stop()
+	r.policies.Delete(r.target)
+}
 
 // ResolveNow does nothing, because the resolver watches the service.
 func (r *serviceResolver) ResolveNow(resolver.ResolveNowOptions) {}
@@ -269,6 +258,7 @@ func (r *serviceResolver) run(ctx context.Context) {
 				r.mu.Lock()
 				r.instances = snapshot.Instances
 				r.policy = snapshot.Policy
+				r.policies.Store(r.target, r.policy)
 				r.failures.forgetOthers(snapshot.Instances)
 				known = true
 				r.mu.Unlock()

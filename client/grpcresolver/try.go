@@ -21,6 +21,7 @@ var errNotSent = status.Error(codes.Unavailable, "the connection closed before t
 // try is one attempt to send a call to an instance, from the pick to the end of the response.
 type try struct {
 	ctx      context.Context
+	call     callState
 	resolver *serviceResolver
 	picked   lb.Call
 	stream   bool
@@ -33,9 +34,8 @@ type try struct {
 
 // startTry begins a try on the connection in result, and returns the result for gRPC.
 func (r *serviceResolver) startTry(
-	info balancer.PickInfo, picked lb.Call, stream bool, result balancer.PickResult,
+	info balancer.PickInfo, o *callState, picked lb.Call, stream bool, result balancer.PickResult,
 ) balancer.PickResult {
-	o := callOptionsOf(info.Ctx)
 	instance := picked.Instance()
 	if o.tried != nil {
 		o.tried.Add(instance.ID)
@@ -43,7 +43,9 @@ func (r *serviceResolver) startTry(
 	if o.instance != nil {
 		*o.instance = *instance
 	}
-	t := &try{ctx: info.Ctx, resolver: r, picked: picked, stream: stream, start: time.Now(), connDone: result.Done}
+	t := &try{
+		ctx: info.Ctx, call: *o, resolver: r, picked: picked, stream: stream, start: time.Now(), connDone: result.Done,
+	}
 	t.reported = traffic.Try{
 		Instance: instance,
 		Retry:    o.report.hasSent(),
@@ -68,15 +70,19 @@ func (t *try) end(info balancer.DoneInfo) {
 	if t.connDone != nil {
 		t.connDone(info)
 	}
-	call := callOptionsOf(t.ctx)
+	call := &t.call
 	o := t.judge(&info, call.timer)
 	timedOut := o.Cause == outcome.Timeout
 	if !timedOut {
 		call.timer.endTry()
 	}
 	if info.BytesSent {
-		responded := info.BytesReceived && !timedOut
-		call.limited.recordTry(sentTry{outcome: o, responded: responded, lastResort: t.picked.LastResort()})
+		call.limited.recordTry(sentTry{
+			outcome:    o,
+			responded:  info.BytesReceived && !timedOut,
+			lastResort: t.picked.LastResort(),
+			hasKey:     info.Err != nil && hasIdempotencyKey(t.ctx),
+		})
 	}
 	t.endSpan(info.Err)
 	t.informBalancer(o, &info)
@@ -109,7 +115,7 @@ func (t *try) informBalancer(o outcome.Outcome, info *balancer.DoneInfo) {
 	t.picked.ResponseStarted(o.ForBalancer())
 	t.picked.Done(lb.Outcome{Result: lb.Neutral})
 	if t.picked.LastResort() {
-		forbidRetry(t.ctx, info.Err)
+		t.call.forbidRetry(info.Err)
 	}
 }
 
