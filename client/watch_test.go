@@ -1,8 +1,10 @@
 package client
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/registry"
 )
 
@@ -45,6 +48,46 @@ func TestWatchYieldsTheNewestSnapshot(t *testing.T) {
 			}
 		}
 		t.Error("the watch ended")
+	})
+}
+
+// hidingSource wraps a client, and leaves out the first instance.
+type hidingSource struct{ *Client }
+
+func (s hidingSource) Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error] {
+	return func(yield func(registry.Snapshot, error) bool) {
+		for snapshot, err := range s.Client.Watch(ctx, service) {
+			snapshot.Instances = snapshot.Instances[1:]
+			if !yield(snapshot, err) {
+				return
+			}
+		}
+	}
+}
+
+func TestBalancersShareTheCacheUnlessTheClientIsWrapped(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		cluster.put("payments", "p1", registry.Healthy)
+		c := newClient(t, nil, startNode(t, cluster))
+		next, stop := iter.Pull2(roster.Watch(t.Context(), c, "payments"))
+		defer stop()
+		first, _, _ := next()
+		cluster.put("payments", "p2", registry.Healthy)
+		second, _, _ := next()
+		if changes := second.Instances.Since(first.Instances); len(changes) != 1 {
+			t.Errorf("got the changes %v, want only p2", changes)
+		}
+		if !slices.Equal(second.Instances, c.cache.get("payments").instances) {
+			t.Error("the watch has copies, want the instances of the cache")
+		}
+
+		for wrapped, err := range roster.Watch(t.Context(), hidingSource{c}, "payments") {
+			if err != nil || len(wrapped.Instances) != 1 {
+				t.Errorf("through a wrapper: %v, %v, want only p2", wrapped.Instances, err)
+			}
+			break
+		}
 	})
 }
 

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/musterhq/muster/breaker"
+	"github.com/musterhq/muster/internal/lb/roster"
 	"github.com/musterhq/muster/lb"
+	"github.com/musterhq/muster/registry"
 )
 
 // eventLog records the events of a balancer.
@@ -72,6 +74,28 @@ func TestConsecutiveFailuresEjectForGrowingTime(t *testing.T) {
 		failCalls(t, s, "i0004", 5)
 		if e := log.events[len(log.events)-1]; e.For != 30*time.Second {
 			t.Errorf("after intervals without ejections, it is ejected for %v", e.For)
+		}
+	})
+}
+
+func TestFailingInstanceIsEjectedAsSoonAsItMayBe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newBalancer(t, "round-robin", nil, lb.WithEjection(lb.Ejection{})).Service("payments")
+		set := func(list ...registry.Instance) {
+			s.SetSnapshot(roster.Share(registry.Snapshot{Instances: list}, nil))
+		}
+		set(instance("a"))
+		failCalls(t, s, "a", 5) // The last instance is never ejected.
+		set(instance("a", func(i *registry.Instance) { i.Status = registry.Unhealthy }), instance("b"))
+		set(instance("a"), instance("b"))
+		if state := endpoints(s)["a"].State; state != lb.Ejected {
+			t.Errorf("a is %s after it has become healthy beside b, want ejected", state)
+		}
+
+		failCalls(t, s, "b", 5) // Only one may be ejected.
+		synctest.Sleep(30 * time.Second)
+		if state := endpoints(s)["b"].State; state != lb.Ejected {
+			t.Errorf("b is %s after the return of a, want ejected", state)
 		}
 	})
 }

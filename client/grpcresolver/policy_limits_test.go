@@ -265,6 +265,29 @@ func TestServerLearnsTheTimeoutOfThePolicy(t *testing.T) {
 	})
 }
 
+func TestLaterCallsFollowTheTimeoutsOfEachPolicy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newScriptedService(t, registry.Policy{}, script{sleep(5 * time.Second)}, "a")
+		client := s.dial(nil)
+		second := registry.Duration(time.Second)
+		for _, step := range []struct {
+			policy registry.Policy
+			want   codes.Code
+		}{
+			{registry.Policy{}, codes.OK},
+			{registry.Policy{Timeout: second}, codes.DeadlineExceeded},
+			{registry.Policy{}, codes.OK},
+			{registry.Policy{TryTimeout: second}, codes.DeadlineExceeded},
+		} {
+			s.setPolicy(step.policy)
+			synctest.Wait()
+			if _, err := call(t.Context(), client); status.Code(err) != step.want {
+				t.Errorf("%+v: got %v, want %v", step.policy, err, step.want)
+			}
+		}
+	})
+}
+
 func TestPolicyTimeoutEndsTheWaitForAConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedService(t, registry.Policy{Timeout: second}, nil, "a")

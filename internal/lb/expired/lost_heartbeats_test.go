@@ -14,7 +14,7 @@ import (
 // instancesOf returns one instance for each letter. h is healthy. All others have expired: e only that, u is also
 // unreachable, m in maintenance, c has a failed check, r has reported a failure, and n is a new process. A dash is a
 // deregistered instance.
-func instancesOf(states string) (list roster.List) {
+func instancesOf(states string) (list []registry.Instance) {
 	for n, state := range states {
 		i := registry.Instance{ID: strconv.Itoa(n), Status: registry.Unhealthy, Expired: true}
 		i.Lease = &registry.Lease{TTL: registry.Duration(15 * time.Second)}
@@ -32,7 +32,7 @@ func instancesOf(states string) (list roster.List) {
 		case 'n':
 			i.Incarnation++
 		}
-		list = append(list, &i)
+		list = append(list, i)
 	}
 	return list
 }
@@ -60,7 +60,7 @@ func TestWhichInstancesAreKept(t *testing.T) {
 			if c.filter != "" {
 				k.Filter, _ = registry.CompileFilter(c.filter)
 			}
-			var last roster.List
+			var registered, last roster.List
 			for step := range strings.FieldsSeq(c.steps) {
 				time.Sleep(5 * time.Second)
 				if step == "wait" {
@@ -68,7 +68,8 @@ func TestWhichInstancesAreKept(t *testing.T) {
 					continue
 				}
 				failed := func(id string, _ time.Duration) bool { return step[id[0]-'0'] == 'u' }
-				last = k.Apply(instancesOf(step), failed)
+				registered = roster.Share(registry.Snapshot{Instances: instancesOf(step)}, registered).Instances
+				last = k.Apply(registered, failed)
 			}
 			var got strings.Builder
 			for _, i := range last {
