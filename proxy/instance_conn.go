@@ -21,6 +21,12 @@ import (
 // maxResponseHeader limits the headers of a response, in bytes. It is the default of net/http.
 const maxResponseHeader = 10 << 20
 
+// An idle connection holds no buffers, because a proxy has one to each instance that it has called.
+var (
+	readers = sync.Pool{New: func() any { return bufio.NewReader(nil) }}
+	writers = sync.Pool{New: func() any { return bufio.NewWriter(nil) }}
+)
+
 // instanceConn is a [pool.Conn] with HTTP/1, to an instance or another host.
 //
 // net/http formats and parses the messages, but in the goroutine of the call. Its own connections
@@ -31,9 +37,8 @@ const maxResponseHeader = 10 << 20
 type instanceConn struct {
 	socket   *socket
 	limit    io.LimitedReader // beneath reader
-	reader   *bufio.Reader
-	output   requestOutput // beneath writer
-	writer   *bufio.Writer
+	reader   *bufio.Reader    // nil while the connection is idle
+	output   requestOutput
 	used     bool        // whether it has carried a request
 	reusable atomic.Bool // false during an exchange, and after one that was not complete
 	detached atomic.Bool // whether an upload has outlasted its response, and closes the socket
@@ -42,9 +47,7 @@ type instanceConn struct {
 func newInstanceConn(conn net.Conn) pool.Conn {
 	c := &instanceConn{socket: newSocket(conn)}
 	c.limit.R = c.socket
-	c.reader = bufio.NewReader(&c.limit)
 	c.output.socket = c.socket
-	c.writer = bufio.NewWriter(&c.output)
 	c.reusable.Store(true)
 	return c
 }
@@ -74,6 +77,8 @@ func (c *instanceConn) Close() error {
 // RoundTrip sends a request of a [call].
 func (c *instanceConn) RoundTrip(r *http.Request) (*http.Response, error) {
 	c.reusable.Store(false)
+	c.reader = readers.Get().(*bufio.Reader)
+	c.reader.Reset(&c.limit)
 	e := &exchange{conn: c, call: callOf(r.Context())}
 	e.stopWatching = context.AfterFunc(r.Context(), func() { _ = c.socket.Close() })
 
@@ -175,10 +180,13 @@ func (e *exchange) writeRequest(r *http.Request) error {
 		target := strings.TrimPrefix(r.URL.RequestURI(), "http://"+r.Host)
 		c.output.requestLine = r.Method + " " + target + " HTTP/1.1\r\n"
 	}
-	if err := r.Write(c.writer); err != nil {
+	writer := writers.Get().(*bufio.Writer)
+	defer writers.Put(writer)
+	writer.Reset(&c.output)
+	if err := r.Write(writer); err != nil {
 		return err
 	}
-	if err := c.writer.Flush(); err != nil {
+	if err := writer.Flush(); err != nil {
 		return err
 	}
 	e.written.Store(true)
@@ -244,6 +252,8 @@ func (e *exchange) end(responseComplete bool) {
 		case !requestComplete, !e.keepAlive, c.reader.Buffered() > 0, c.socket.hasUnreadTLS():
 			_ = c.socket.Close()
 		default:
+			readers.Put(c.reader) // In the other cases, a Read of the body may still use it.
+			c.reader = nil
 			c.reusable.Store(true)
 		}
 		if e.upload != nil {
