@@ -4,7 +4,7 @@
 // starts watching a service on first use, and tracks the in-flight calls, latency and failures of
 // each instance.
 //
-// When the instances change, the balancer recomputes the set of candidates, taking zones, outlier
+// When the instances change, the balancer updates the set of candidates, taking zones, outlier
 // detection and circuit breakers into account. Calls do not block while this happens.
 //
 // # Guarantees

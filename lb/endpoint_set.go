@@ -6,9 +6,10 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// The candidates are published after each change, and divide the endpoints by filter, version, zone,
-// ejection, circuit breaker and weight. Reading every endpoint for that would take milliseconds in a
-// large service. So a set remembers how it was divided, and passes each change on to its parts.
+// The candidates are published after each change, and divide the endpoints by filter, version,
+// zone, ejection, circuit breaker and weight. Reading every endpoint for that would take
+// milliseconds in a large service. So a set remembers how it was divided, and passes each change on
+// to its parts.
 
 // endpointSet holds some of the healthy endpoints of a service. The lock of the service guards it.
 type endpointSet struct {

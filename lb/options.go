@@ -68,8 +68,8 @@ func WithOnChange(f func(Event)) Option {
 // the balancer applies them. Package mesh uses it to manage its connections to the instances.
 //
 // The changes include instances that will not receive traffic, such as unhealthy ones. When the
-// service has been idle for a while, or the balancer is closed, the callback receives the removal of
-// all instances with inUse set to false. In all other calls, inUse is true.
+// service has been idle for a while, or the balancer is closed, the callback receives the removal
+// of all instances with inUse set to false. In all other calls, inUse is true.
 //
 // The callback must not block, modify the instances, or call the balancer.
 //

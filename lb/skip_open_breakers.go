@@ -9,8 +9,8 @@ import (
 
 // acquire begins a call. The error is [ErrAllTried], or that of a circuit breaker.
 //
-// This and the other steps of [Service.Acquire] fill in one call, because returning it through all of
-// them takes a fifth of the time. They leave it unchanged if they fail.
+// This and the other steps of [Service.Acquire] fill in one call, because returning it through all
+// of them takes a fifth of the time. They leave it unchanged if they fail.
 func (v *view) acquire(call *Call, q *Query, now time.Duration) error {
 	// Usually most breakers are closed, and there is no need to look at each of them. If that has
 	// changed since the view was published, the call continues below.

@@ -39,6 +39,7 @@ func (balancerBuilder) Build(cc balancer.ClientConn, opts balancer.BuildOptions)
 	return &clientBalancer{
 		ClientConn:  cc,
 		options:     opts,
+		pickers:     connectionPickers{byID: map[string]balancer.Picker{}},
 		connections: map[string]*connection{},
 		unready:     map[string]*connection{},
 	}
@@ -62,7 +63,7 @@ const (
 type clientBalancer struct {
 	balancer.ClientConn // for the balancers of the connections, except for NewSubConn
 	options             balancer.BuildOptions
-	pickers             sync.Map // instance ID to the latest [balancer.Picker] of its connection
+	pickers             connectionPickers
 
 	mu           sync.Mutex // guards the fields below
 	closed       bool

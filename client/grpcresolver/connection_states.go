@@ -1,6 +1,8 @@
 package grpcresolver
 
 import (
+	"sync"
+
 	"google.golang.org/grpc/balancer"
 	"google.golang.org/grpc/balancer/base"
 	"google.golang.org/grpc/balancer/pickfirst"
@@ -14,8 +16,8 @@ import (
 // gRPC's package endpointsharding has the same job as this file, but it visits all connections for
 // each change of one.
 
-// connection is the connection to one instance. A pick_first balancer of gRPC manages it, which must
-// not be called with the lock of the parent, because it calls UpdateState.
+// connection is the connection to one instance. A pick_first balancer of gRPC manages it, which
+// must not be called with the lock of the parent, because it calls UpdateState.
 type connection struct {
 	balancer.ClientConn // the parent, except for UpdateState
 	parent              *clientBalancer
@@ -27,8 +29,8 @@ type connection struct {
 	state       balancer.State
 }
 
-// unhealthy returns the instance as one that gets no calls. The result stays the same as long as the
-// instance does, so that the [lb.Balancer] sees no change. The caller must hold c.parent.mu.
+// unhealthy returns the instance as one that gets no calls. The result stays the same as long as
+// the instance does, so that the [lb.Balancer] sees no change. The caller must hold c.parent.mu.
 func (c *connection) unhealthy() *registry.Instance {
 	if c.asUnhealthy == nil {
 		c.asUnhealthy = new(*c.instance)
@@ -36,6 +38,30 @@ func (c *connection) unhealthy() *registry.Instance {
 		c.asUnhealthy.Expired = false // With Expired, the balancer could keep it in use.
 	}
 	return c.asUnhealthy
+}
+
+// connectionPickers holds the latest picker of each connection. It is safe for concurrent use.
+type connectionPickers struct {
+	mu   sync.RWMutex
+	byID map[string]balancer.Picker
+}
+
+// get returns nil if an instance has no connection.
+func (p *connectionPickers) get(id string) balancer.Picker {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return p.byID[id]
+}
+
+// set replaces a picker. A nil picker removes it.
+func (p *connectionPickers) set(id string, picker balancer.Picker) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if picker == nil {
+		delete(p.byID, id)
+	} else {
+		p.byID[id] = picker
+	}
 }
 
 // UpdateState implements [balancer.ClientConn].
@@ -61,7 +87,7 @@ func (b *clientBalancer) setState(c *connection, s balancer.State) {
 	b.retirePicker() // It shares b.pickers, and must not fail a call with the error of this connection.
 	id := c.instance.ID
 	c.state = s
-	b.pickers.Store(id, s.Picker)
+	b.pickers.set(id, s.Picker)
 	if s.ConnectivityState == connectivity.Ready {
 		delete(b.unready, id)
 	} else {
@@ -137,7 +163,7 @@ func (b *clientBalancer) closeConnection(id string) {
 	c := b.connections[id]
 	delete(b.connections, id)
 	delete(b.unready, id)
-	b.pickers.Delete(id)
+	b.pickers.set(id, nil)
 	b.mu.Unlock()
 	c.pickFirst.Close()
 }

@@ -75,8 +75,8 @@ func newestFirst(a, b *registry.Instance) int {
 
 type processKey struct{}
 
-// process is an attribute of an address. If it changes, gRPC connects again, without the backoff that
-// the previous process has caused.
+// process is an attribute of an address. If it changes, gRPC connects again, without the backoff
+// that the previous process has caused.
 type process struct{ id, registration string }
 
 func processAt(a resolver.Address) process { return a.Attributes.Value(processKey{}).(process) }

@@ -31,8 +31,8 @@ type callState struct {
 	timer   *callTimer   // that of limited; can be nil
 }
 
-// callContext is the context of a call that has passed an interceptor. It holds all that the pointers
-// of its [callState] refer to, so that a call needs one allocation instead of seven.
+// callContext is the context of a call that has passed an interceptor. It holds all that the
+// pointers of its [callState] refer to, so that a call needs one allocation instead of seven.
 type callContext struct {
 	context.Context
 	options callOptions
@@ -79,8 +79,8 @@ func UnaryInterceptor(
 }
 
 // interceptUnary implements [UnaryInterceptor]. With the builder of the client's resolver, it also
-// knows the policy in advance, and adds the error of an outdated cache to a call that has timed out,
-// because its instance may be long gone.
+// knows the policy in advance, and adds the error of an outdated cache to a call that has timed
+// out, because its instance may be long gone.
 func (b *builder) interceptUnary(
 	ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoker grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
@@ -117,8 +117,8 @@ func (b *builder) interceptUnary(
 	return err
 }
 
-// mayHaveTimeout reports whether a call needs a [callTimer]. A call that begins just before the policy
-// gets a timeout has none.
+// mayHaveTimeout reports whether a call needs a [callTimer]. A call that begins just before the
+// policy gets a timeout has none.
 func (b *builder) mayHaveTimeout(target, method string) bool {
 	policy, isKnown := b.policies.Load(target)
 	if !isKnown {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"google.golang.org/grpc/balancer"
@@ -26,8 +25,8 @@ import (
 type picker struct {
 	resolver   *serviceResolver
 	service    *lb.Service
-	policy     *registry.Policy // can be nil
-	conns      *sync.Map        // see [clientBalancer.pickers]
+	policy     *registry.Policy   // can be nil
+	conns      *connectionPickers // shared with later pickers
 	connecting connecting
 	final      atomic.Bool // false if another picker will follow, for example for a new connection
 }
@@ -63,12 +62,12 @@ func (p *picker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if err != nil {
 		return balancer.PickResult{}, p.reject(err)
 	}
-	conn, ok := p.conns.Load(call.Instance().ID)
-	if !ok { // The instance has been removed, and another picker will follow.
+	conn := p.conns.get(call.Instance().ID)
+	if conn == nil { // The instance has been removed, and another picker will follow.
 		call.Done(lb.Outcome{Result: lb.Neutral})
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable
 	}
-	result, err := conn.(balancer.Picker).Pick(info) // Without a ready connection, the call waits or fails.
+	result, err := conn.Pick(info) // Without a ready connection, the call waits or fails.
 	if err != nil {
 		call.Done(lb.Outcome{Result: lb.Neutral})
 		return balancer.PickResult{}, p.reject(err)

@@ -77,7 +77,8 @@ func (all *instances) acquire(service string, picked *registry.Instance) *instan
 	return i
 }
 
-// update takes over the changes of a service, and removes the instances that can no longer be called.
+// update takes over the changes of a service, and removes the instances that can no longer be
+// called.
 func (all *instances) update(service string, changes []roster.Change) {
 	all.mu.Lock()
 	defer all.mu.Unlock()

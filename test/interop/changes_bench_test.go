@@ -138,7 +138,8 @@ listen instances
 	}
 	file := filepath.Join(b.TempDir(), "haproxy.cfg")
 	testutil.WriteFile(b, file, string(config))
-	return awaitFollower(b, "HAProxy", startProcess(b, nil, "haproxy", "-db", "-f", file), address), func(commands string) {
+	p := startProcess(b, nil, "haproxy", "-db", "-f", file)
+	return awaitFollower(b, "HAProxy", p, address), func(commands string) {
 		conn, err := net.Dial("tcp", admin)
 		must(b, err)
 		defer func() { _ = conn.Close() }()
@@ -175,7 +176,8 @@ func BenchmarkProxyChanges(b *testing.B) {
 		})
 	}
 
-	fmt.Printf("\nCPU time for a change, and its ratio to the smallest service: means of %d changes\n\n", 4*changeRounds)
+	fmt.Printf("\nCPU time for a change, and its ratio to the smallest service: means of %d changes\n\n",
+		4*changeRounds)
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
 	for _, size := range sizes {
 		fmt.Fprintf(table, "\t%d instances", size)

@@ -8,9 +8,9 @@ import (
 	"github.com/musterhq/muster/registry"
 )
 
-// Callable prepares the instances of a service for a load balancer. It marks as being in maintenance
-// those that are [eligible.Stale], and those that the access rules make callers skip. It gives each
-// the weight that it counts with; see package weight.
+// Callable prepares the instances of a service for a load balancer. It marks as being in
+// maintenance those that are [eligible.Stale], and those that the access rules make callers skip.
+// It gives each the weight that it counts with; see package weight.
 //
 // The zero value is ready to use. It is not safe for concurrent use.
 type Callable struct {

@@ -78,8 +78,8 @@ type Change struct {
 	New *registry.Instance // nil if the instance was removed
 }
 
-// Since returns the changes that lead from an older list to l, sorted by ID. An instance has changed
-// if its pointer has.
+// Since returns the changes that lead from an older list to l, sorted by ID. An instance has
+// changed if its pointer has.
 func (l List) Since(old List) (changes []Change) {
 	for {
 		shared := sharedPrefix(old, l)

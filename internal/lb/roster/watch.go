@@ -22,8 +22,8 @@ type Source interface {
 	Watch(ctx context.Context, service string) iter.Seq2[registry.Snapshot, error]
 }
 
-// Sharer lets [Watch] read the lists of a source, whose own Watch has to copy all instances for each
-// change. The source embeds it, which adds nothing to its public API.
+// Sharer lets [Watch] read the lists of a source, whose own Watch has to copy all instances for
+// each change. The source embeds it, which adds nothing to its public API.
 type Sharer struct {
 	source Source
 	watch  func(ctx context.Context, service string) iter.Seq2[Snapshot, error]

@@ -48,8 +48,9 @@ func AwaitsAcceptance(policy *registry.Policy, i *registry.Instance) bool {
 }
 
 // SkipsInvalidVersions reports whether calls skip those of the healthy candidates that have a
-// [VersionProblem]. They do unless all are rejected. A [registry.Split] can't exclude such instances,
-// because an empty version has the same name there as a missing one. The policy can be nil.
+// [VersionProblem]. They do unless all are rejected. A [registry.Split] can't exclude such
+// instances, because an empty version has the same name there as a missing one. The policy can be
+// nil.
 func SkipsInvalidVersions[T any](policy *registry.Policy, healthy []T, instanceOf func(T) *registry.Instance) bool {
 	isAlternative := func(c T) bool { return !IsRejected(policy, instanceOf(c)) }
 	return policy.RolloutDuration() != 0 && slices.ContainsFunc(healthy, isAlternative)

@@ -1,5 +1,6 @@
-// Package rostertest draws random changes of a small service, for tests of code that follows changes.
-// There are so few values that instances often share an address, a version, a zone or a weight.
+// Package rostertest draws random changes of a small service, for tests of code that follows
+// changes. There are so few values that instances often share an address, a version, a zone or a
+// weight.
 package rostertest
 
 import (

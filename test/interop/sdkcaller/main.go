@@ -1,5 +1,5 @@
-// Command sdkcaller uses one service through the Go SDK, so that a benchmark can measure the SDK in a
-// process of its own. Each request that it receives makes it use the service once.
+// Command sdkcaller uses one service through the Go SDK, so that a benchmark can measure the SDK in
+// a process of its own. Each request that it receives makes it use the service once.
 package main
 
 import (
