@@ -65,7 +65,7 @@ func (s *serviceState) publish() {
 }
 
 func (s *serviceState) newPool(key poolKey, set *endpointSet) pool {
-	closed := set.where(criterion{name: "closed"}, func(m member) bool { return m.breaker == breaker.Closed })
+	closed := set.where(criterion{name: "closed"}, func(m *member) bool { return m.breaker == breaker.Closed })
 	if len(closed.endpoints) == 0 {
 		return pool{}
 	}
@@ -146,7 +146,7 @@ func (s *serviceState) newSelection(key viewKey) *selection {
 		}
 	}
 	selected := criterion{"selector", viewKey{filter: key.filter, tag: key.tag}}
-	matching := s.healthy.where(selected, func(m member) bool { return only.match(m.instance) })
+	matching := s.healthy.where(selected, func(m *member) bool { return only.match(m.instance) })
 	if len(matching.endpoints) == 0 {
 		delete(s.healthy.divisions, selected) // The tag may be made up; see [candidates.selectionFor].
 		return &selection{err: s.noHealthyInstances(only)}

@@ -44,7 +44,7 @@ func (e Ejection) withDefaults() Ejection {
 
 // ejectedEndpoints returns the healthy endpoints that are ejected. The caller must hold s.mu.
 func (s *serviceState) ejectedEndpoints() []*endpoint {
-	return s.healthy.where(criterion{name: "ejected"}, func(m member) bool { return m.ejected }).endpoints
+	return s.healthy.where(criterion{name: "ejected"}, func(m *member) bool { return m.ejected }).endpoints
 }
 
 // updateEjections begins and ends ejections. The caller must hold s.mu.

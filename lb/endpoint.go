@@ -72,7 +72,7 @@ type endpoint struct {
 	measurements
 
 	// Guarded by service.mu.
-	listed       member // as the sets know it; see [serviceState.relist]
+	listed       *member // as the sets know it; nil outside of them; see [serviceState.relist]
 	ejected      bool
 	ejectedUntil time.Duration
 	ejections    int // multiplies the duration of the ejection

@@ -17,7 +17,7 @@ type endpointSet struct {
 	divisions map[criterion]division
 }
 
-// member is all that decides to which sets an endpoint belongs. The zero value belongs to none.
+// member is all that decides to which sets an endpoint belongs. It is immutable.
 type member struct {
 	endpoint *endpoint
 	instance *registry.Instance
@@ -25,8 +25,15 @@ type member struct {
 	breaker  breaker.State
 }
 
-// move is a change of one endpoint, as one set sees it.
-type move struct{ from, to member }
+func (m *member) equals(other *member) bool {
+	if m == nil || other == nil {
+		return m == other
+	}
+	return *m == *other
+}
+
+// move is a change of one endpoint, as one set sees it. nil stands for the outside of the set.
+type move struct{ from, to *member }
 
 // criterion identifies a way to divide a set. Equal criteria must divide it alike.
 type criterion struct {
@@ -38,7 +45,7 @@ type criterion struct {
 func (s *serviceState) relist() {
 	var moves []move
 	for _, e := range s.changed {
-		if current := s.memberOf(e); current != e.listed {
+		if current := s.memberOf(e); !current.equals(e.listed) {
 			moves = append(moves, move{e.listed, current})
 			e.listed = current
 		}
@@ -49,13 +56,14 @@ func (s *serviceState) relist() {
 	}
 }
 
-func (s *serviceState) memberOf(e *endpoint) member {
+// memberOf returns nil for an endpoint that belongs to no set.
+func (s *serviceState) memberOf(e *endpoint) *member {
 	i := e.instance.Load()
 	isHealthy := i.Discoverable() && selector{filter: s.options.compiledFilter}.match(i)
 	if !isHealthy || s.endpoints[e.id] != e {
-		return member{}
+		return nil
 	}
-	return member{endpoint: e, instance: i, ejected: e.ejected, breaker: e.breakerState()}
+	return &member{endpoint: e, instance: i, ejected: e.ejected, breaker: e.breakerState()}
 }
 
 // apply updates the set and its parts. whole is the updated list of the set that this one is a part
@@ -65,9 +73,9 @@ func (s *endpointSet) apply(moves []move, whole []*endpoint) {
 	var added []*endpoint
 	for _, m := range moves {
 		switch {
-		case m.from.endpoint == nil:
+		case m.from == nil:
 			added = append(added, m.to.endpoint)
-		case m.to.endpoint == nil:
+		case m.to == nil:
 			removed = append(removed, m.from.endpoint.id)
 		}
 	}
@@ -94,7 +102,7 @@ type division interface {
 }
 
 type divisionBy[K comparable] struct {
-	keyOf         func(member) K
+	keyOf         func(*member) K
 	parts         map[K]*endpointSet // none is empty
 	unusedUpdates int
 }
@@ -119,9 +127,9 @@ func (d *divisionBy[K]) divide(moves []move) map[K][]move {
 	add := func(key K, m move) { byKey[key] = append(byKey[key], m) }
 	for _, m := range moves {
 		switch {
-		case m.from.endpoint == nil:
+		case m.from == nil:
 			add(d.keyOf(m.to), m)
-		case m.to.endpoint == nil, d.keyOf(m.from) == d.keyOf(m.to):
+		case m.to == nil, d.keyOf(m.from) == d.keyOf(m.to):
 			add(d.keyOf(m.from), m)
 		default:
 			add(d.keyOf(m.from), move{from: m.from})
@@ -133,7 +141,7 @@ func (d *divisionBy[K]) divide(moves []move) map[K][]move {
 
 // by divides the set by a key, which must depend only on the member and the criterion. The caller
 // must not modify the result, nor keep it after it has released the lock.
-func (s *endpointSet) by[K comparable](c criterion, keyOf func(member) K) map[K]*endpointSet {
+func (s *endpointSet) by[K comparable](c criterion, keyOf func(*member) K) map[K]*endpointSet {
 	d, exists := s.divisions[c].(*divisionBy[K])
 	if !exists {
 		d = &divisionBy[K]{keyOf: keyOf, parts: map[K]*endpointSet{}}
@@ -152,7 +160,7 @@ func (s *endpointSet) by[K comparable](c criterion, keyOf func(member) K) map[K]
 }
 
 // where is like [endpointSet.by], and returns the part that matches. That can be empty.
-func (s *endpointSet) where(c criterion, matches func(member) bool) *endpointSet {
+func (s *endpointSet) where(c criterion, matches func(*member) bool) *endpointSet {
 	if part := s.by(c, matches)[true]; part != nil {
 		return part
 	}

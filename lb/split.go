@@ -48,7 +48,7 @@ func (s *serviceState) groupByVersion(key viewKey, set *endpointSet) *selection 
 	selected := &selection{policy: policy}
 	instanceOf := func(e *endpoint) *registry.Instance { return e.listed.instance }
 	if eligible.SkipsInvalidVersions(policy, set.endpoints, instanceOf) {
-		isValid := func(m member) bool { return eligible.VersionProblem(policy, m.instance) == nil }
+		isValid := func(m *member) bool { return eligible.VersionProblem(policy, m.instance) == nil }
 		set = set.where(criterion{"valid version", policy}, isValid)
 	}
 	split := policy.EffectiveSplit(set.versionTotals)
@@ -71,7 +71,7 @@ func (s *serviceState) groupByVersion(key viewKey, set *endpointSet) *selection 
 }
 
 func (s *endpointSet) byVersion() map[string]*endpointSet {
-	return s.by(criterion{name: "version"}, func(m member) string { return m.instance.Version() })
+	return s.by(criterion{name: "version"}, func(m *member) string { return m.instance.Version() })
 }
 
 // versionTotals yields one instance for each version, with the weight of all that have the version.
@@ -86,7 +86,7 @@ func (s *endpointSet) versionTotals(yield func(*registry.Instance) bool) {
 }
 
 func (s *serviceState) groupsWithShares(key viewKey, split registry.Split, set *endpointSet) (groups []group) {
-	groupOf := func(m member) string {
+	groupOf := func(m *member) string {
 		if _, isListed := split[m.instance.Version()]; isListed {
 			return m.instance.Version()
 		}

@@ -16,7 +16,7 @@ func weightOf(i *registry.Instance) float64 {
 func (e *endpoint) weight() float64 { return weightOf(e.instance.Load()) }
 
 func (s *endpointSet) byWeight() map[float64]*endpointSet {
-	return s.by(criterion{name: "weight"}, func(m member) float64 { return weightOf(m.instance) })
+	return s.by(criterion{name: "weight"}, func(m *member) float64 { return weightOf(m.instance) })
 }
 
 // weight returns the sum of the weights.

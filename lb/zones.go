@@ -23,14 +23,14 @@ const maxOverload = 1.4
 // newView returns the view of a group. Without instances in the zone, there is no preference.
 // The caller must hold s.mu.
 func (s *serviceState) newView(key viewKey, group string, set *endpointSet) *view {
-	remaining := set.where(criterion{name: "not ejected"}, func(m member) bool { return !m.ejected })
+	remaining := set.where(criterion{name: "not ejected"}, func(m *member) bool { return !m.ejected })
 	if slices.ContainsFunc(remaining.endpoints, func(e *endpoint) bool { return e.listed.breaker != breaker.Open }) {
 		set = remaining // Otherwise an instance that is ejected is better than none.
 	}
 	pool := poolKey{filter: key.filter, tag: key.tag, group: group}
 	var zones map[string]*endpointSet
 	if key.zone != "" {
-		zones = set.by(criterion{name: "zone"}, func(m member) string { return m.instance.Zone })
+		zones = set.by(criterion{name: "zone"}, func(m *member) string { return m.instance.Zone })
 	}
 	near := zones[key.zone]
 	if hasChoice := near != nil && len(zones) > 1; !hasChoice {
@@ -39,7 +39,7 @@ func (s *serviceState) newView(key viewKey, group string, set *endpointSet) *vie
 	pool.zone = key.zone
 	v := &view{all: set.endpoints, near: s.newPool(pool, near)}
 	pool.elsewhere = true
-	far := set.where(criterion{"other zones", key.zone}, func(m member) bool { return m.instance.Zone != key.zone })
+	far := set.where(criterion{"other zones", key.zone}, func(m *member) bool { return m.instance.Zone != key.zone })
 	v.far = new(s.newPool(pool, far))
 	// Assume that each zone makes as many calls as the others.
 	v.localShare = near.weight() / (near.weight() + far.weight()) * float64(len(zones)) * maxOverload
