@@ -29,10 +29,11 @@ type limitedCall struct {
 	mu        sync.Mutex
 	picker    *reportingPicker // of the first pick; nil until then
 	limits    retry.Limits
-	tries     int      // that were sent
-	last      *sentTry // of the current invocation; nil if it has sent nothing
-	isRetry   bool     // whether the current invocation is not the first
-	lastRound bool     // whether the call ends when it has tried all instances
+	tries     int     // that were sent
+	hasSent   bool    // whether the current invocation has sent a try
+	last      sentTry // valid if it has
+	isRetry   bool    // whether the current invocation is not the first
+	lastRound bool    // whether the call ends when it has tried all instances
 }
 
 // sentTry is a try that may have reached its instance.
@@ -63,7 +64,7 @@ func (c *limitedCall) invokeOnce(ctx context.Context, invoke func(context.Contex
 	err = c.timer.limit(ctx, invoke)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.last != nil, err
+	return c.hasSent, err
 }
 
 // claimRetry decides whether another try follows, and takes it from the budget if so.
@@ -72,7 +73,7 @@ func (c *limitedCall) claimRetry(ctx context.Context) bool {
 	defer c.mu.Unlock()
 	last := c.last
 	switch {
-	case last == nil: // gRPC itself repeats what it has not sent.
+	case !c.hasSent: // gRPC itself repeats what it has not sent.
 		return false
 	case retry.IsFinal(last.outcome, last.responded):
 		return false
@@ -87,7 +88,7 @@ func (c *limitedCall) claimRetry(ctx context.Context) bool {
 	if last.outcome.Cause == outcome.RetryLater {
 		c.lastRound = true // Only other instances may be called immediately.
 	}
-	c.last = nil
+	c.hasSent = false
 	c.isRetry = true
 	return true
 }
@@ -151,7 +152,8 @@ func (c *limitedCall) recordTry(t sentTry) {
 	defer c.mu.Unlock()
 	c.tries++
 	c.limits.Idempotent = c.limits.Idempotent || t.hasKey
-	c.last = &t
+	c.hasSent = true
+	c.last = t
 }
 
 // cutOnFinish removes the [grpc.OnFinish] options, which gRPC would call once for each try. It
