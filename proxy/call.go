@@ -55,13 +55,14 @@ func (rp *reverseProxy) newCall(w http.ResponseWriter, r *http.Request) *call {
 		start:        time.Now(),
 	}
 	c.forMesh.Untrusted = c.caller.port.isIngress()
+	c.forMesh.NewConn = rp.newConn
 	if r.ProtoMajor == 2 {
+		c.caller.useHTTP2()
 		c.cancellation = c.http2Cancellation()
 		c.ctx = c.withInterimResponses(c.cancellation.ctx)
 	} else {
 		c.cancellation = c.http1Cancellation()
 		c.ctx = context.WithValue(c.cancellation.ctx, callKey{}, c)
-		c.forMesh.NewConn = newInstanceConn
 	}
 	c.ctx = proxied.NewContext(c.ctx, &c.forMesh)
 	if span := trace.SpanFromContext(r.Context()); span.SpanContext().IsValid() {
@@ -73,6 +74,9 @@ func (rp *reverseProxy) newCall(w http.ResponseWriter, r *http.Request) *call {
 func (rp *reverseProxy) serve(w http.ResponseWriter, r *http.Request) {
 	c := rp.newCall(w, r)
 	defer c.allowCancel()
+	if r.ProtoMajor == 2 {
+		defer c.cancellation.end()
+	}
 
 	response, err := c.roundTrip()
 	c.endInterimResponses()

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -9,6 +10,7 @@ import (
 	"net/http"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"github.com/musterhq/muster/internal/concurrent"
@@ -78,6 +80,8 @@ type callerConn struct {
 
 	cancellation *cancellation // of the calls over HTTP/1; nil before the first
 
+	http2Reader atomic.Pointer[bufio.Reader] // see [callerConn.useHTTP2]
+
 	serverWriting sync.Mutex // held during Write; guards muted
 	muted         bool       // see [callerConn.muteServer]
 }
@@ -92,12 +96,15 @@ func (c *callerConn) fixedHost() string { return cmp.Or(c.port.ingress, c.tunnel
 func (c *callerConn) hostFor(r *http.Request) string { return cmp.Or(c.fixedHost(), r.Host) }
 
 func (c *callerConn) Read(p []byte) (int, error) {
-	if len(c.unread) == 0 {
-		return c.socket.Read(p)
+	if len(c.unread) > 0 {
+		n := copy(p, c.unread)
+		c.unread = c.unread[n:]
+		return n, nil
 	}
-	n := copy(p, c.unread)
-	c.unread = c.unread[n:]
-	return n, nil
+	if buffered := c.http2Reader.Load(); buffered != nil {
+		return buffered.Read(p)
+	}
+	return c.socket.Read(p)
 }
 
 func (c *callerConn) Write(p []byte) (int, error) {
@@ -106,6 +113,7 @@ func (c *callerConn) Write(p []byte) (int, error) {
 	if c.muted {
 		return len(p), nil
 	}
+	defer c.gatherFramesAfter(len(p))
 	return c.socket.Write(p)
 }
 

@@ -16,9 +16,10 @@ var errCallerDisconnected = fmt.Errorf("caller closed the connection: %w", conte
 
 // cancellation cancels a call when its caller has left and its request is delivered.
 type cancellation struct {
-	ctx       context.Context
-	cancel    context.CancelCauseFunc
-	delivered chan struct{} // see [call.allowCancel]
+	ctx          context.Context
+	cancel       context.CancelCauseFunc
+	delivered    chan struct{} // see [call.allowCancel]
+	stopWatching func() bool   // whether the caller leaves
 }
 
 // newCancellation returns a cancellation for a caller that leaves when connected ends. The delivery
@@ -26,7 +27,7 @@ type cancellation struct {
 func (p *Proxy) newCancellation(connected context.Context, limit func() time.Duration) *cancellation {
 	ctx, cancel := context.WithCancelCause(p.lifetime)
 	delivered := make(chan struct{}, 1)
-	context.AfterFunc(connected, func() {
+	stopWatching := context.AfterFunc(connected, func() {
 		defer cancel(errCallerDisconnected)
 		select {
 		case <-delivered:
@@ -34,7 +35,14 @@ func (p *Proxy) newCancellation(connected context.Context, limit func() time.Dur
 		case <-ctx.Done():
 		}
 	})
-	return &cancellation{ctx, cancel, delivered}
+	return &cancellation{ctx, cancel, delivered, stopWatching}
+}
+
+// end cancels what is left of a call over HTTP/2 that has returned. That is cheaper than the
+// goroutine which the end of its stream would start.
+func (c *cancellation) end() {
+	c.stopWatching()
+	c.cancel(errCallerDisconnected)
 }
 
 // http1Cancellation returns the cancellation that the calls of a connection share. One for each

@@ -21,9 +21,11 @@
 //     gRPC-specific handling.
 //   - instance_conn.go speaks HTTP/1 to an upstream instance over a connection selected by the
 //     mesh. upload.go adds support for streamed request bodies.
+//   - http2_cost.go reduces the CPU time that net/http needs for HTTP/2.
 //   - early_response.go responds to a caller that is still uploading.
 //   - cancellation.go cancels a call when its caller disconnects.
 //   - mtls_forwarder.go handles inbound traffic: a [Forwarder] terminates mTLS for an application.
 //
-// Package connlimit bounds the connections of callers.
+// Package connlimit bounds the connections of callers, and package batchconn combines the writes
+// to an instance.
 package proxy

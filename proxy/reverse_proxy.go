@@ -1,6 +1,8 @@
 package proxy
 
 import (
+	"context"
+	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -10,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/musterhq/muster/client/mesh"
+	"github.com/musterhq/muster/internal/client/mesh/pool"
 )
 
 // The limits for the idle connections to an instance.
@@ -23,8 +26,12 @@ const (
 type reverseProxy struct {
 	proxy     *Proxy
 	transport *mesh.Transport
+	newConn   newConnFunc
 	handler   http.Handler
 }
+
+// newConnFunc speaks HTTP on a new connection to an instance.
+type newConnFunc = func(context.Context, net.Conn) (pool.Conn, error)
 
 func newReverseProxy(p *Proxy, http2 bool, tracers trace.TracerProvider, options []mesh.Option) (*reverseProxy, error) {
 	base := &http.Transport{ // It has no proxy, because http_proxy may name this one.
@@ -32,20 +39,23 @@ func newReverseProxy(p *Proxy, http2 bool, tracers trace.TracerProvider, options
 		MaxIdleConnsPerHost: maxIdleConns,
 		IdleConnTimeout:     idleTimeout,
 	}
+	rp := &reverseProxy{proxy: p}
 	if http2 {
 		base.Protocols = new(http.Protocols)
 		base.Protocols.SetUnencryptedHTTP2(true)
 		base.HTTP2 = http2Config(responseWindow)
 		base.DisableCompression = true
 		base.ExpectContinueTimeout = continueTimeout
-	} else { // All requests use an [instanceConn].
+		rp.newConn = http2ConnsWith(base)
+	} else {
+		rp.newConn = func(_ context.Context, conn net.Conn) (pool.Conn, error) { return newInstanceConn(conn), nil }
 		base.RegisterProtocol("http", p.otherHosts)
 	}
 	transport, err := mesh.New(p.client, append(slices.Clip(options), mesh.WithBase(base))...)
 	if err != nil {
 		return nil, err
 	}
-	rp := &reverseProxy{proxy: p, transport: transport}
+	rp.transport = transport
 	rp.handler = traced(tracers, http.HandlerFunc(rp.serve))
 	return rp, nil
 }

@@ -27,6 +27,7 @@ func (p *Proxy) route(w http.ResponseWriter, r *http.Request) {
 	case p.isForProxy(r):
 		p.serveOwnPage(w, r)
 	case r.ProtoMajor == 2:
+		growStack(0)
 		p.http2.handler.ServeHTTP(w, r)
 	default:
 		p.http1.handler.ServeHTTP(w, r)

@@ -41,7 +41,7 @@ func (i *instance) dial(ctx context.Context, target pool.Target) (pool.Conn, err
 	if err != nil {
 		return nil, err
 	}
-	return call.NewConn(conn), nil
+	return call.NewConn(ctx, conn)
 }
 
 // socketFor returns how the connection beneath HTTP is opened. With mutual TLS, an https URL adds

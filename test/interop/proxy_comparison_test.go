@@ -31,7 +31,7 @@ type contender struct {
 	peak float64            // the largest private memory after a sample, in MiB
 }
 
-// comparison measures proxies side by side. They alternate, so that a change of the machine's speed affects all of them.
+// comparison measures proxies side by side. They alternate, so that a change of the machine's speed affects all.
 type comparison struct {
 	b          *testing.B
 	contenders []*contender

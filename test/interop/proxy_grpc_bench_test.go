@@ -74,7 +74,8 @@ func echoOnce(ctx context.Context, channel *grpc.ClientConn, sent *textMessage) 
 func echoInStream(ctx context.Context, channel *grpc.ClientConn, sent *textMessage) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := channel.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, "/bench.Echo/Each")
+	bidirectional := &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}
+	stream, err := channel.NewStream(ctx, bidirectional, "/bench.Echo/Each")
 	if err != nil {
 		return err
 	}

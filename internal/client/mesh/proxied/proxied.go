@@ -20,8 +20,9 @@ import (
 //     instance has responded to nothing in the meantime.
 type Call struct {
 	// NewConn speaks HTTP on a new connection to an instance. If it is nil, net/http does. All calls
-	// of a transport must have the same function, because they share the connections.
-	NewConn func(net.Conn) pool.Conn
+	// of a transport must have the same function, because they share the connections. If it returns an
+	// error, it must have closed the connection, and the dial counts as failed.
+	NewConn func(context.Context, net.Conn) (pool.Conn, error)
 
 	// Untrusted marks a request from outside the mesh; see lb.Query. The mesh also deletes the pin
 	// header from the request, because only it knows which policy applies to the call.
