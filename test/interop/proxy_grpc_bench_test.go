@@ -26,19 +26,22 @@ func BenchmarkProxyGRPC(b *testing.B) {
 	muster := all.add("Muster")(startProxy(b, startRegistryWith(b, "", backends)))
 	all.addBaseline(backends)
 	traefik := all.add("Traefik")(startTraefikWith(b, "h2c", backends))
+	withoutHAProxy := *all // HAProxy 2.6 sometimes ends the connection during large messages.
 	all.add("HAProxy")(startHAProxyWith(b, backends, "proto h2"))
-	loads := grpcLoads(b, all.contenders)
-	all.run(loads)
-	all.print(loads, traefik)
+	small, large := grpcLoads(b, all.contenders)
+	all.run(small)
+	all.print(small, traefik)
+	withoutHAProxy.run(large)
+	withoutHAProxy.print(large, traefik)
 
-	if ratio := muster.ratio(traefik, loads[0]); ratio > maxUnaryRatio {
+	if ratio := muster.ratio(traefik, small[0]); ratio > maxUnaryRatio {
 		b.Errorf("%s: Muster needs %.2f times the CPU time of Traefik, want at most %.1f",
-			loads[0].name, ratio, maxUnaryRatio)
+			small[0].name, ratio, maxUnaryRatio)
 	}
 }
 
-// grpcLoads opens a channel to each proxy, and returns loads that use it.
-func grpcLoads(b *testing.B, contenders []*contender) []load {
+// grpcLoads opens a channel to each proxy, and returns loads with small and with large messages that use it.
+func grpcLoads(b *testing.B, contenders []*contender) (small, large []load) {
 	channels := map[*contender]*grpc.ClientConn{}
 	for _, c := range contenders {
 		channel, err := grpc.NewClient("passthrough:///"+c.proxy, grpc.WithAuthority("backend"),
@@ -54,12 +57,12 @@ func grpcLoads(b *testing.B, contenders []*contender) []load {
 			return func() error { return echo(b.Context(), channels[c], message) }
 		}
 	}
-	return []load{
+	small = []load{
 		{"unary", benchConnections, calls(echoOnce, 100)},
 		{"unary, one caller", 1, calls(echoOnce, 100)},
 		{"stream of 100 messages", benchConnections, calls(echoInStream, 100)},
-		{"unary with 1 MiB", 4, calls(echoOnce, 1<<20)},
 	}
+	return small, []load{{"unary with 1 MiB", 4, calls(echoOnce, 1<<20)}}
 }
 
 func echoOnce(ctx context.Context, channel *grpc.ClientConn, sent *textMessage) error {
