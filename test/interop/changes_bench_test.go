@@ -238,6 +238,9 @@ func measureChanges(b *testing.B, s changingService, sdk string) (all []*followe
 				tellHAProxy(c.haproxy)
 				callAll()
 			})
+		}
+		// Not after each change: a garbage collection at every second call would always count on one side.
+		for range 4 {
 			count(-1, callAll)
 		}
 	}
