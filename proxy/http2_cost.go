@@ -45,7 +45,7 @@ func http2ConnsWith(settings *http.Transport) newConnFunc {
 		if err != nil {
 			return nil, err
 		}
-		// If the preface can't be sent, the dial has failed, and any request may go to another instance.
+		// If the preface is not sent, the dial has failed, and any request may go elsewhere.
 		if err := batched.Flush(); err != nil {
 			_ = conn.Close()
 			return nil, err
