@@ -129,17 +129,28 @@ func TestClientsSpreadTheirCallsAfterAnOutage(t *testing.T) {
 			mustRegister(t, c, payments(fmt.Sprint("p", i)))
 		}
 		peak := func(since time.Time) (most, all int) {
-			slots := map[int]int{}
+			slots, aligned := map[int]int{}, map[time.Duration]int{}
 			f.mu.Lock()
 			defer f.mu.Unlock()
 			for _, a := range f.asked {
-				if !a.at.Before(since) {
+				switch {
+				case a.at.Before(since):
+					continue
+				case a.at.Equal(a.at.Truncate(api.HeartbeatStep)):
+					aligned[a.at.Sub(since)]++
+				default:
 					slots[int(a.at.Sub(since)/(100*time.Millisecond))]++
-					all++
 				}
+				all++
 			}
 			for _, n := range slots {
 				most = max(most, n)
+			}
+			// Routine heartbeats share ten moments per interval on purpose, and must spread over these.
+			for _, n := range aligned {
+				if limit := clients / 4; n > limit {
+					t.Errorf("%d heartbeats at one moment, want at most %d", n, limit)
+				}
 			}
 			return most, all
 		}
