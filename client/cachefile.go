@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io/fs"
+	"maps"
 	"os"
 	"slices"
 	"time"
@@ -42,12 +43,24 @@ type savedCache struct {
 	nodes    []string
 }
 
-// nextDelay returns how long to collect changes before the next version is written.
+// nextDelay returns how long to collect changes of instances before the next version is written.
 func (c savedCache) nextDelay() (delay time.Duration) {
 	for _, s := range c.services {
 		delay += time.Duration(len(s.Instances)) * delayPerInstance
 	}
-	return min(max(delay, cacheFileDelay), maxCacheFileDelay)
+	return min(delay, maxCacheFileDelay)
+}
+
+// differsOnlyInInstances reports whether two versions have the same nodes, services and policies.
+func (c savedCache) differsOnlyInInstances(other savedCache) bool {
+	settings := func(c savedCache) map[string]string {
+		byService := map[string]string{}
+		for _, s := range c.services {
+			byService[s.Service] = s.Cluster + " " + string(s.Policy)
+		}
+		return byService
+	}
+	return slices.Equal(c.nodes, other.nodes) && maps.Equal(settings(c), settings(other))
 }
 
 type savedService struct {
@@ -156,7 +169,7 @@ func (c *cache) saved() savedCache {
 // It logs only the first of a series of errors.
 func (c *Client) saveCacheFile(ctx context.Context) {
 	failing := false
-	delay := cacheFileDelay // A client that has just started has no file yet, or an old one.
+	var saved savedCache
 	for {
 		select {
 		case <-c.cache.unsaved:
@@ -167,14 +180,27 @@ func (c *Client) saveCacheFile(ctx context.Context) {
 				return
 			}
 		}
-		concurrent.Sleep(ctx, delay)
-		saved := c.cache.saved()
-		delay = saved.nextDelay()
+		saved = c.collectChanges(ctx, saved)
 		err := writeCacheFile(c.config.CacheFile, saved)
 		if err != nil && !failing {
 			c.config.Logger.Warn("failed to write cache file", "file", c.config.CacheFile, "error", err)
 		}
 		failing = err != nil
+	}
+}
+
+// collectChanges waits after a change, and returns the version to write after the last one. Only
+// changes of instances wait longer than [cacheFileDelay]: a policy can keep a rejected version or a
+// caller out, and a new service would have no instances at all after a restart during an outage.
+func (c *Client) collectChanges(ctx context.Context, last savedCache) savedCache {
+	due := time.Now().Add(last.nextDelay())
+	for {
+		isRunning := concurrent.Sleep(ctx, cacheFileDelay)
+		next := c.cache.saved()
+		canWait := isRunning && time.Now().Before(due)
+		if !canWait || !next.differsOnlyInInstances(last) {
+			return next
+		}
 	}
 }
 

@@ -113,6 +113,53 @@ func TestLastChangesAreSavedOnClose(t *testing.T) {
 	}
 }
 
+func TestLargeCacheFileIsWrittenLateOnlyForChangesOfInstances(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const instances = 1000
+		cluster := newCluster(t, "C1")
+		for n := range instances {
+			cluster.put("payments", fmt.Sprint("p", n), registry.Healthy)
+		}
+		cluster.put("orders", "o1", registry.Healthy)
+		file := filepath.Join(t.TempDir(), "cache")
+		c := newClient(t, func(c *Config) { c.CacheFile = file }, startNode(t, cluster))
+		discover := func(service string) {
+			if _, err := c.Discover(limited(t), service); err != nil {
+				t.Fatal(err)
+			}
+		}
+		want := func(after time.Duration, wantInstances, wantPolicies int) {
+			t.Helper()
+			time.Sleep(after + 100*time.Millisecond)
+			saved, err := readCacheFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var gotInstances, gotPolicies int
+			for _, s := range saved.services {
+				gotInstances += len(s.Instances)
+				if string(s.Policy) != "null" {
+					gotPolicies++
+				}
+			}
+			if gotInstances != wantInstances || gotPolicies != wantPolicies {
+				t.Fatalf("the file has %d instances and %d policies, want %d and %d",
+					gotInstances, gotPolicies, wantInstances, wantPolicies)
+			}
+		}
+
+		discover("payments")
+		want(cacheFileDelay, instances, 0)
+		cluster.put("payments", "new", registry.Healthy)
+		want(cacheFileDelay, instances, 0)
+		want(instances*delayPerInstance, instances+1, 0)
+		cluster.setRetries(3)
+		want(cacheFileDelay, instances+1, 1)
+		discover("orders")
+		want(2*cacheFileDelay, instances+2, 1)
+	})
+}
+
 func TestCacheFileIsNotUsedWhileANodeResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
