@@ -206,7 +206,7 @@ func measureChanges(b *testing.B, s changingService, sdk string) (all []*followe
 	if binary := os.Getenv("BASELINE"); binary != "" {
 		all = append(all, s.startFollower(b, "Muster, baseline", binary, proxy...))
 	}
-	for _, way := range []string{"mesh", "grpc", "discover", "watch"} {
+	for _, way := range []string{"mesh", "grpc", "watch"} {
 		all = append(all, s.startFollower(b, "SDK, "+way, sdk, "--service=backend", "--way="+way))
 	}
 	haproxy, tellHAProxy := s.startHAProxy(b)

@@ -27,7 +27,7 @@ func main() {
 	node := flag.String("addr", "", "address of a node")
 	listen := flag.String("listen", "", "address at which to receive requests")
 	service := flag.String("service", "", "service to use")
-	way := flag.String("way", "", "mesh, grpc, discover or watch")
+	way := flag.String("way", "", "mesh, grpc or watch")
 	flag.Parse()
 	log.Fatal(run(*node, *listen, *service, *way))
 }
@@ -38,7 +38,7 @@ func run(node, listen, service, way string) error {
 		return err
 	}
 	ways := map[string]func(*client.Client, string) (use, error){
-		"mesh": callHTTP, "grpc": callGRPC, "discover": discover, "watch": watch,
+		"mesh": callHTTP, "grpc": callGRPC, "watch": watch,
 	}
 	if ways[way] == nil {
 		return fmt.Errorf("unknown way %q", way)
@@ -81,13 +81,6 @@ func callGRPC(c *client.Client, service string) (use, error) {
 		_, err := healthpb.NewHealthClient(conn).Check(ctx, &healthpb.HealthCheckRequest{})
 		return err
 	}, err
-}
-
-func discover(c *client.Client, service string) (use, error) {
-	return func(ctx context.Context) error {
-		_, err := c.Discover(ctx, service)
-		return err
-	}, nil
 }
 
 func watch(c *client.Client, service string) (use, error) {
