@@ -257,11 +257,13 @@ type Service struct {
 // SetSnapshot replaces the service's instances and policy with those in snapshot. Use it with a
 // balancer that was created without a [Source]. The change takes effect before SetSnapshot returns.
 //
-// It is for Muster's own use and may change in any release.
-func (s *Service) SetSnapshot(snapshot roster.Snapshot) {
-	snapshot.Next = nil // There is no source to ask for the next snapshot.
+// It is for Muster's own use and may change in any release. The snapshot must be a roster.Snapshot,
+// which is not a public type.
+func (s *Service) SetSnapshot(snapshot any) {
+	shared := snapshot.(roster.Snapshot)
+	shared.Next = nil // There is no source to ask for the next snapshot.
 	if current, err := s.balancer.stateOf(s.name); err == nil {
-		current.apply(snapshot, nil)
+		current.apply(shared, nil)
 	}
 }
 

@@ -73,9 +73,10 @@ func WithOnChange(f func(Event)) Option {
 //
 // The callback must not block, modify the instances, or call the balancer.
 //
-// It is for Muster's own use and may change in any release.
-func WithOnInstances(f func(service string, changes []roster.Change, inUse bool)) Option {
-	return func(o *options) { o.onInstances = f }
+// It is for Muster's own use and may change in any release. The callback must be a
+// func(service string, changes []roster.Change, inUse bool), which is not a public type.
+func WithOnInstances(callback any) Option {
+	return func(o *options) { o.onInstances = callback.(func(string, []roster.Change, bool)) }
 }
 
 // WithProbe sets a function that opens and closes a connection to an instance. The balancer calls it
