@@ -87,7 +87,7 @@ func watch(c *client.Client, service string) (use, error) {
 	go func() {
 		for _, err := range c.Watch(context.Background(), service) {
 			if err != nil {
-				log.Fatal(err)
+				log.Print(err) // The next use fails too.
 			}
 		}
 	}()
