@@ -117,7 +117,7 @@ func startRestingMuster(ctx context.Context, config client.Config, hosts []strin
 	setDial(c, dialerOf(i.number).DialContext)
 	r := &restingMuster{client: c, service: i.service()}
 	r.watching.Go(func() {
-		for range c.Watch(ctx, r.service) {
+		for range c.Watch(ctx, r.service) { //nolint:errcheck // CacheError reports a failed watch.
 		}
 	})
 	r.registration, err = c.Register(ctx, document)
