@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -19,15 +20,16 @@ func (f *faultyNetwork) stored() registry.Instance {
 
 // forbidDiscovery fails the test if a write puts p1 into discovery before allow is called.
 func (f *faultyNetwork) forbidDiscovery() (allow func()) {
+	var allowed atomic.Bool // A heartbeat can begin before allow, and end after the next report.
 	f.set(func() {
 		f.onApplied = func(r *http.Request, _ string) error {
-			if i := f.stored(); i.Discoverable() {
+			if i := f.stored(); i.Discoverable() && !allowed.Load() {
 				f.t.Errorf("the instance is in discovery after %s %s", r.Method, r.URL)
 			}
 			return nil
 		}
 	})
-	return func() { f.set(func() { f.onApplied = nil }) }
+	return func() { allowed.Store(true) }
 }
 
 func (f *faultyNetwork) wantStatus(want registry.Status) {
