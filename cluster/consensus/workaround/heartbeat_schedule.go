@@ -1,6 +1,7 @@
 package workaround
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -10,16 +11,26 @@ import (
 	"github.com/musterhq/muster/internal/concurrent"
 )
 
-// heartbeatsPerTimeout divides Raft's heartbeat timeout into its longest pause between heartbeats.
-const heartbeatsPerTimeout = 5
+const (
+	// heartbeatsPerTimeout divides Raft's heartbeat timeout into its longest pause between heartbeats.
+	heartbeatsPerTimeout = 5
+
+	// forgetAfter is how long a follower that gets no heartbeats stays in the schedule. It has
+	// probably been removed. If not, its next heartbeat adds it again.
+	forgetAfter = time.Minute
+)
 
 // heartbeatSchedule is what a leader knows of its heartbeats.
 type heartbeatSchedule struct {
 	sent chan struct{} // has a value after a heartbeat
 
-	mu       sync.Mutex
-	due      map[raft.ServerID]time.Time     // of the next heartbeat
-	accepted map[raft.ServerID]sentHeartbeat // the last one that each follower has accepted
+	mu        sync.Mutex
+	followers map[raft.ServerID]*scheduledFollower
+}
+
+type scheduledFollower struct {
+	due      time.Time     // of the next heartbeat
+	accepted sentHeartbeat // the last one that the follower has accepted
 }
 
 type sentHeartbeat struct {
@@ -28,11 +39,18 @@ type sentHeartbeat struct {
 }
 
 func newHeartbeatSchedule() *heartbeatSchedule {
-	return &heartbeatSchedule{
-		sent:     make(chan struct{}, 1),
-		due:      map[raft.ServerID]time.Time{},
-		accepted: map[raft.ServerID]sentHeartbeat{},
+	return &heartbeatSchedule{sent: make(chan struct{}, 1), followers: map[raft.ServerID]*scheduledFollower{}}
+}
+
+// follower returns the entry of a follower, which may be new. The caller must hold s.mu.
+func (s *heartbeatSchedule) follower(id raft.ServerID) *scheduledFollower {
+	if s.followers[id] == nil {
+		maps.DeleteFunc(s.followers, func(_ raft.ServerID, f *scheduledFollower) bool {
+			return time.Since(f.due) > forgetAfter
+		})
+		s.followers[id] = &scheduledFollower{due: time.Now()}
 	}
+	return s.followers[id]
 }
 
 // awaitHeartbeat waits until the next heartbeat to a follower is due.
@@ -47,14 +65,14 @@ func (t *Transport) awaitHeartbeat(follower raft.ServerID) {
 	}
 	s := t.schedule
 	s.mu.Lock()
-	due := s.due[follower]
+	due := s.follower(follower).due
 	s.mu.Unlock()
 	concurrent.Sleep(t.ctx, time.Until(due))
 
 	interval := t.raft.ReloadableConfig().HeartbeatTimeout / heartbeatsPerTimeout
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.due[follower] = time.Now().Add(concurrent.AlignedDelay(interval))
+	s.follower(follower).due = time.Now().Add(concurrent.AlignedDelay(interval))
 }
 
 // sendHeartbeat sends a heartbeat once, so that Raft reports each failure to its observers.
@@ -70,7 +88,7 @@ func (t *Transport) sendHeartbeat(
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.accepted[id] = heartbeat
+	s.follower(id).accepted = heartbeat
 	return nil
 }
 
@@ -95,8 +113,8 @@ func (t *Transport) AcceptedSince(term uint64, followers []string, count int) ti
 	defer s.mu.Unlock()
 	var times []time.Time
 	for _, id := range followers {
-		if last := s.accepted[raft.ServerID(id)]; last.term == term {
-			times = append(times, last.at)
+		if f := s.followers[raft.ServerID(id)]; f != nil && f.accepted.term == term {
+			times = append(times, f.accepted.at)
 		}
 	}
 	if len(times) < count {

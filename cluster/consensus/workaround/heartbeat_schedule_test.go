@@ -1,8 +1,10 @@
 package workaround
 
 import (
+	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -114,6 +116,21 @@ func TestAcceptedSince(t *testing.T) {
 		}
 		if got := leader.transport.AcceptedSince(term, []string{n4}, 1); !got.IsZero() {
 			t.Errorf("got %s for another node, want none", got)
+		}
+	})
+}
+
+func TestScheduleForgetsFollowersThatGetNoHeartbeats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newHeartbeatSchedule()
+		stays := s.follower(n2)
+		for n := range 100 {
+			time.Sleep(forgetAfter + time.Second)
+			stays.due = time.Now()
+			s.follower(raft.ServerID(fmt.Sprint("replica", n)))
+		}
+		if len(s.followers) != 2 || s.followers[n2] != stays {
+			t.Errorf("the schedule has %d followers, want the one that stays and the latest", len(s.followers))
 		}
 	})
 }
