@@ -25,6 +25,7 @@ import (
 
 	"github.com/musterhq/muster/auth"
 	"github.com/musterhq/muster/cluster/peer"
+	"github.com/musterhq/muster/internal/concurrent"
 	"github.com/musterhq/muster/internal/ratelog"
 )
 
@@ -127,6 +128,10 @@ const (
 	// which takes an eighth of the CPU time of an idle node at memberlist's default of 200 ms.
 	gossipInterval = 400 * time.Millisecond
 
+	// heartbeatStep is the interval of Raft's heartbeats, which wake an idle node up anyway. It
+	// divides the intervals of memberlist's tickers, which count from its start.
+	heartbeatStep = 100 * time.Millisecond
+
 	// broadcastTimeout limits how long a node waits until others are told of its cluster or its stop.
 	// The first of them pass the news on.
 	broadcastTimeout = gossipInterval + 50*time.Millisecond
@@ -200,6 +205,7 @@ func (g *Gossip) open(advertised netip.AddrPort) error {
 		config.AdvertisePort = int(advertised.Port())
 	}
 
+	time.Sleep(concurrent.AlignedDelay(heartbeatStep))
 	g.starting.Lock()
 	defer g.starting.Unlock()
 	list, err := g.create(config)
