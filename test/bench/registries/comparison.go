@@ -8,6 +8,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // comparison has the results of all systems for all rows.
@@ -35,7 +37,7 @@ func compare(ctx context.Context, systems []*system, groups []group, rounds int)
 			}
 			err := withClusters(ctx, needed, func(clusters []*cluster) error {
 				for _, r := range g.rows {
-					if err := c.measure(ctx, r, clusters); err != nil {
+					if err := c.measure(ctx, r, clusters, g.together); err != nil {
 						return err
 					}
 				}
@@ -49,27 +51,43 @@ func compare(ctx context.Context, systems []*system, groups []group, rounds int)
 	return c, nil
 }
 
-// measure samples the clusters one at a time, in a random order. The speed of a shared machine can double within a
-// minute, so only results that are close in time can be compared.
-func (c *comparison) measure(ctx context.Context, r row, clusters []*cluster) error {
+// measure samples the clusters together, or one at a time in a random order. The speed of a shared machine can double
+// within a minute, so only results that are close in time can be compared.
+func (c *comparison) measure(ctx context.Context, r row, clusters []*cluster, together bool) error {
 	began := time.Now()
+	clusters = slices.DeleteFunc(slices.Clone(clusters), func(one *cluster) bool { return !one.supports(r) })
 	for range r.samples {
+		results := make([]result, len(clusters))
+		sampling, ctx := errgroup.WithContext(ctx)
+		if !together {
+			sampling.SetLimit(1)
+		}
 		for _, n := range rand.Perm(len(clusters)) {
-			if !clusters[n].supports(r) {
-				continue
-			}
-			result, err := r.measure(ctx, clusters[n])
-			if err == nil { // What is left of the work must not slow the next system down.
-				err = clusters[n].awaitIdle(ctx, 20*time.Millisecond)
-			}
-			if err := cmp.Or(ctx.Err(), err); err != nil {
-				return fmt.Errorf("%s, %s: %w", clusters[n].name, r.name, err)
-			}
+			sampling.Go(func() (err error) {
+				results[n], err = takeSample(ctx, r, clusters[n])
+				return err
+			})
+		}
+		if err := sampling.Wait(); err != nil {
+			return err
+		}
+		for n, result := range results {
 			c.record(cell{r.name, clusters[n].name}, result)
 		}
 	}
 	log.Printf("%s: %.1f s", r.name, time.Since(began).Seconds())
 	return nil
+}
+
+func takeSample(ctx context.Context, r row, c *cluster) (result, error) {
+	measured, err := r.measure(ctx, c)
+	if err == nil { // What is left of the work must not slow the next system down.
+		err = c.awaitIdle(ctx, 20*time.Millisecond)
+	}
+	if err := cmp.Or(ctx.Err(), err); err != nil {
+		return result{}, fmt.Errorf("%s, %s: %w", c.name, r.name, err)
+	}
+	return measured, nil
 }
 
 func (c *comparison) record(at cell, r result) {

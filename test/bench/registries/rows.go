@@ -28,8 +28,9 @@ type measurement func(context.Context, *cluster) (result, error)
 
 // group is a list of rows that use the same clusters, one after the other.
 type group struct {
-	rows []row
-	once bool // too slow for every round
+	rows     []row
+	once     bool // too slow for every round
+	together bool // so light that all systems are measured at the same time
 }
 
 // The roles of nodes, as positions in the result of [cluster.leaderFirst].
@@ -40,7 +41,7 @@ const (
 
 // The samples of a system in a round.
 const (
-	idleSamples = 2
+	idleSamples = 3
 	killSamples = 2
 	loadSamples = 6
 )
@@ -53,8 +54,8 @@ func groups(d time.Duration, restingClients int) []group {
 		{once: true, rows: []row{
 			{withClients + " of Consul's API", leases, cores, 1, resting(restingClients, startConsulClient)},
 		}},
+		{together: true, rows: []row{{"three idle nodes", state, cores, idleSamples, idle(20 * d)}}},
 		{rows: []row{
-			{"three idle nodes", state, cores, idleSamples, idle(12 * d)},
 			{"leader killed: next write at a follower", state, p50, killSamples, failover(syscall.SIGKILL, false)},
 			{"leader killed: next write through the SDK", sdk, p50, killSamples, failover(syscall.SIGKILL, true)},
 			{"leader frozen: next write at a follower", state, p50, killSamples, failover(syscall.SIGSTOP, false)},
