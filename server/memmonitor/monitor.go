@@ -3,20 +3,16 @@
 package memmonitor
 
 import (
-	"context"
 	"errors"
 	"log/slog"
 	"os"
-	"runtime"
-	"runtime/debug"
-	"runtime/metrics"
 	"sync/atomic"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/dustin/go-humanize"
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/musterhq/muster/internal/concurrent"
+	"github.com/musterhq/muster/internal/gcpace"
 	"github.com/musterhq/muster/internal/metric"
 )
 
@@ -62,44 +58,19 @@ func New(log *slog.Logger) *Monitor {
 	if err != nil {
 		log.Warn("failed to detect available memory", "error", err, "hint", "set GOMEMLIMIT")
 	}
-	return &Monitor{log: log, limit: uint64(limit), used: usedMemory}
+	return &Monitor{log: log, limit: uint64(limit), used: gcpace.LiveHeap}
 }
 
 // Limit returns the memory limit of the Go runtime in bytes.
 func (m *Monitor) Limit() uint64 { return m.limit }
 
-// usedMemory returns how many bytes of the heap were in use at the last garbage collection.
-func usedMemory() uint64 {
-	sample := []metrics.Sample{{Name: "/gc/heap/live:bytes"}}
-	metrics.Read(sample)
-	return sample[0].Value.Uint64()
-}
-
 // Start measures the memory after garbage collections and adapts the collector to it, until stop is
 // called. The environment variable GOGC takes precedence.
 func (m *Monitor) Start() (stop func()) {
-	return concurrent.Start(context.Background(), func(ctx context.Context) {
-		for ctx.Err() == nil {
-			collected := nextCollection()
-			m.update()
-			if os.Getenv("GOGC") == "" {
-				debug.SetGCPercent(gcPercent(m.used(), m.limit))
-			}
-			select {
-			case <-collected:
-			case <-ctx.Done():
-			}
-		}
+	return gcpace.Start(func() int {
+		m.update()
+		return gcPercent(m.used(), m.limit)
 	})
-}
-
-// nextCollection returns a channel that is closed after the next garbage collection, or after the
-// one that follows it.
-func nextCollection() <-chan struct{} {
-	collected := make(chan struct{})
-	garbage := new([32]byte) // Go's tiny allocator frees smaller objects only in groups.
-	runtime.AddCleanup(garbage, func(c chan struct{}) { close(c) }, collected)
-	return collected
 }
 
 // gcPercent returns by how many percent a heap with used bytes may grow. A node with a low limit

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"log/slog"
 	"net"
-	"os"
-	"runtime/debug"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,15 +15,11 @@ import (
 	"github.com/musterhq/muster/client"
 	"github.com/musterhq/muster/cmd/muster/internal/cli"
 	"github.com/musterhq/muster/cmd/muster/internal/ports"
+	"github.com/musterhq/muster/internal/gcpace"
 	"github.com/musterhq/muster/internal/tracing"
 	"github.com/musterhq/muster/proxy"
 	"github.com/musterhq/muster/registry"
 )
-
-// proxyGCPercent is the growth of the heap between two garbage collections, unless GOGC is set. The
-// heap of a proxy is so small that Go's default of 100 spends a tenth of the CPU time on
-// collections. `make bench-proxy` shows the effect on CPU time and memory.
-const proxyGCPercent = 300
 
 // Proxy returns the command 'muster proxy'.
 func Proxy(p *cli.Program) *cobra.Command {
@@ -140,14 +134,13 @@ On SIGINT or SIGTERM, the proxy stops accepting connections and finishes in-flig
 // StartProxy starts a proxy. The caller must call stop, which waits up to a limit for open
 // connections.
 func StartProxy(ctx context.Context, c proxy.Config) (stop func(limit time.Duration), err error) {
-	if os.Getenv("GOGC") == "" {
-		debug.SetGCPercent(proxyGCPercent)
-	}
 	running, err := proxy.Start(c)
 	if err != nil {
 		return nil, err
 	}
+	stopPacing := gcpace.Start(func() int { return gcPercent(gcpace.LiveHeap()) })
 	return func(limit time.Duration) {
+		defer stopPacing()
 		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), limit)
 		defer cancel()
 		if err := running.Close(closing); err != nil {
