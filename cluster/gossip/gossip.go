@@ -125,12 +125,12 @@ const (
 	pushPullInterval = 5 * time.Second
 
 	// gossipInterval is how often a node passes news on. It wakes up for that even if there is none,
-	// which takes an eighth of the CPU time of an idle node at memberlist's default of 200 ms.
+	// so this is twice memberlist's default.
 	gossipInterval = 400 * time.Millisecond
 
-	// heartbeatStep is the interval of Raft's heartbeats, which wake an idle node up anyway. It
+	// raftHeartbeat is the interval of Raft's heartbeats, which wake an idle node up anyway. It
 	// divides the intervals of memberlist's tickers, which count from its start.
-	heartbeatStep = 100 * time.Millisecond
+	raftHeartbeat = 100 * time.Millisecond
 
 	// broadcastTimeout limits how long a node waits until others are told of its cluster or its stop.
 	// The first of them pass the news on.
@@ -205,7 +205,7 @@ func (g *Gossip) open(advertised netip.AddrPort) error {
 		config.AdvertisePort = int(advertised.Port())
 	}
 
-	time.Sleep(concurrent.AlignedDelay(heartbeatStep))
+	time.Sleep(concurrent.AlignedDelay(raftHeartbeat))
 	g.starting.Lock()
 	defer g.starting.Unlock()
 	list, err := g.create(config)

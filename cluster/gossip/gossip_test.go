@@ -48,7 +48,7 @@ type packetCounter struct {
 
 func (c *packetCounter) WriteTo(packet []byte, address string) (time.Time, error) {
 	c.all.Add(1)
-	if now := time.Now(); now.Sub(now.Truncate(heartbeatStep)) > heartbeatStep/10 {
+	if now := time.Now(); now.Sub(now.Truncate(raftHeartbeat)) > raftHeartbeat/10 {
 		c.between.Add(1)
 	}
 	return c.Transport.WriteTo(packet, address)
@@ -57,7 +57,7 @@ func (c *packetCounter) WriteTo(packet []byte, address string) (time.Time, error
 func TestIdleNodeGossipsTogetherWithTheHeartbeats(t *testing.T) {
 	simulate(t, func(t *testing.T, w *testNetwork) {
 		first, _ := w.start()
-		time.Sleep(heartbeatStep / 2)
+		time.Sleep(raftHeartbeat / 2)
 		packets := &packetCounter{Transport: w.NewTransport("127.0.0.9")}
 		config := Config{Listen: "127.0.0.9:0", Transport: packets}
 		g, err := New(config, peer.Info{RaftID: "R9", Name: "n"}, nil, slog.New(slog.DiscardHandler))
