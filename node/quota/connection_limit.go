@@ -201,8 +201,9 @@ type Conn struct {
 	ctx     context.Context
 	cancel  context.CancelFunc
 
-	used        atomic.Bool // SetIdle was called
-	inHandshake atomic.Bool // see [Conn.BeforeHandshake]
+	used        atomic.Bool  // SetIdle was called
+	inHandshake atomic.Bool  // see [Conn.BeforeHandshake]
+	queued      atomic.Int64 // the [time.Duration] that reads have waited before the first request
 
 	mu       sync.Mutex
 	idle     bool
@@ -257,7 +258,9 @@ func (c *Conn) Read(b []byte) (int, error) {
 	case c.used.Load():
 		c.wait(someConnections)
 	default:
+		began := time.Now()
 		c.wait(fewConnections)
+		c.queued.Add(int64(time.Since(began)))
 	}
 	if c.count(n) != nil {
 		_ = c.Close()

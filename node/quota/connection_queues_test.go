@@ -128,6 +128,57 @@ func TestHandshakesDelayOnlyOtherHandshakes(t *testing.T) {
 	})
 }
 
+// A handshake that is computed after its client has given up only delays the next ones.
+func TestWaitOfAClientHelloCountsForItsHandshake(t *testing.T) {
+	for name, test := range map[string]struct {
+		perRead         time.Duration
+		slotsAreTaken   bool
+		wantLate        uint64
+		wantFurtherWait time.Duration
+	}{
+		"in time":          {perRead: maxHandshakeWait / 4},
+		"late":             {perRead: maxHandshakeWait / 2, wantLate: 1},
+		"late in the next": {maxHandshakeWait / 4, true, 1, maxHandshakeWait / 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cs := manyAddresses()
+				c, _ := connect(cs, "127.0.0.1")
+				time.Sleep(2 * maxHandshakeWait) // A slow network is no sign of overload.
+				for range 2 {
+					freeSlots := takeSlots(cs.node)
+					read := startRead(c)
+					time.Sleep(test.perRead)
+					freeSlots()
+					<-read
+				}
+				if test.slotsAreTaken {
+					takeSlots(cs.handshakes)
+				}
+				began := time.Now()
+				err := c.BeforeHandshake()
+				if late := cs.LateHandshakes(); late != test.wantLate || (err != nil) != (late > 0) {
+					t.Errorf("got %v, with %d refusals; want %d", err, late, test.wantLate)
+				}
+				if waited := time.Since(began); waited != test.wantFurtherWait {
+					t.Errorf("the handshake has waited another %s, want %s", waited, test.wantFurtherWait)
+				}
+			})
+		})
+	}
+}
+
+func takeSlots(q *queue) (free func()) {
+	for range cap(q.slots) {
+		q.slots <- struct{}{}
+	}
+	return func() {
+		for range cap(q.slots) {
+			q.release()
+		}
+	}
+}
+
 func TestConnectionsOfManyAddressesAreQueued(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cs := manyAddresses()

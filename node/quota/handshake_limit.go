@@ -10,9 +10,10 @@ import (
 )
 
 const (
-	// maxHandshakeWait is how long a TLS handshake may wait behind others. That leaves time to
-	// finish it before the front end or the client gives up. With a longer queue, the node would
-	// compute only handshakes that come too late.
+	// maxHandshakeWait is how long a TLS handshake may wait in all queues, including those that
+	// the reads of its ClientHello pass. That leaves time to finish it before the front end or the
+	// client gives up. With a longer wait, the node would compute only handshakes that come too
+	// late.
 	maxHandshakeWait = 2 * time.Second
 
 	// maxHandshakeDelay is how long the next handshake lets requests go first.
@@ -29,9 +30,9 @@ var errHandshakeWait = fmt.Errorf("%w (limit=handshakes): TLS handshake timed ou
 // The connection keeps its slot until the next call of Read, Write or Close.
 // The caller must not wait for anything else meanwhile.
 func (c *Conn) BeforeHandshake() error {
-	waiting, cancel := context.WithTimeout(c.ctx, maxHandshakeWait)
+	waiting, cancel := context.WithTimeout(c.ctx, maxHandshakeWait-time.Duration(c.queued.Load()))
 	defer cancel()
-	if c.address.handshakes.acquire(waiting) {
+	if waiting.Err() == nil && c.address.handshakes.acquire(waiting) {
 		c.inHandshake.Store(c.all.handshakes.acquire(waiting))
 		c.address.handshakes.release()
 	}
