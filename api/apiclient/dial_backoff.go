@@ -63,6 +63,8 @@ const (
 // A request that waits can get a connection that becomes free.
 // If it ends during its dial, net/http keeps the new connection.
 type dialer struct {
+	handshaker
+
 	connect  func(ctx context.Context, network, address string) (net.Conn, error)
 	balancer bool            // see [endpoints.mayBeBalancer]
 	open     context.Context // ends with [Client.Close]
@@ -117,7 +119,7 @@ func (d *dialer) dial(ctx context.Context, address string, config *tls.Config) (
 		d.mu.Lock()
 		d.lastProgress = time.Now()
 		d.mu.Unlock()
-		conn, err = handshake(ctx, conn, address, config.Clone())
+		conn, err = d.handshake(ctx, conn, address, config)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -204,22 +206,6 @@ func (d *dialer) overloadDelay(request *connRequest) time.Duration {
 		wait = max(wait, hungDialTime-time.Since(d.lastProgress))
 	}
 	return min(wait, time.Until(request.dialAnywayAt))
-}
-
-func handshake(ctx context.Context, conn net.Conn, address string, config *tls.Config) (net.Conn, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, handshakeTimeout, errors.New("TLS handshake timeout"))
-	defer cancel()
-	host, _, _ := net.SplitHostPort(address)
-	config.ServerName = cmp.Or(config.ServerName, host)
-	secure := tls.Client(conn, config)
-	if err := secure.HandshakeContext(ctx); err != nil {
-		_ = conn.Close()
-		if cause := context.Cause(ctx); cause != nil {
-			return nil, cause
-		}
-		return nil, err
-	}
-	return secure, nil
 }
 
 // responded records the latency of a response. It does nothing if d is nil.
