@@ -150,7 +150,9 @@ func TestWaitOfAClientHelloCountsForItsHandshake(t *testing.T) {
 					read := startRead(c)
 					time.Sleep(test.perRead)
 					freeSlots()
-					<-read
+					if err := <-read; err != nil {
+						t.Fatal(err)
+					}
 				}
 				if test.slotsAreTaken {
 					takeSlots(cs.handshakes)
