@@ -187,6 +187,6 @@ func TestRegisterWritesNothingAfterAFailedRead(t *testing.T) {
 		node.Config.Handler.ServeHTTP(w, r)
 	}))
 	defer onlyWrites.Close()
-	run(t, onlyWrites.URL, "register web --address 127.0.0.1 --port 1 --timeout 200ms").wantError(exitTimeout)
+	run(t, onlyWrites.URL, "register web --address 127.0.0.1 --port 1"+timeoutAfterConnecting).wantError(exitTimeout)
 	run(t, node.URL, "discover web").wantError(exitNotFound)
 }

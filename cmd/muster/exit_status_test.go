@@ -57,7 +57,7 @@ func TestExitStatusOfProblems(t *testing.T) {
 func TestConnectionErrors(t *testing.T) {
 	a, b := unusedAddress(t), unusedAddress(t)
 	run(t, a+","+b, "services").wantError(exitUnreachable, a+", "+b+": connection refused", "--addr")
-	run(t, "http://"+listen(t).Addr().String(), "services --timeout 50ms").wantError(exitTimeout, "timed out")
+	run(t, "http://"+listen(t).Addr().String(), "services"+timeoutAfterConnecting).wantError(exitTimeout, "timed out")
 	other := serveHandler(t, nethttp.NotFound)
 	run(t, other, "services").wantError(exitFailed, other, "HTTP 404", "Muster node")
 }

@@ -268,6 +268,10 @@ func unusedAddress(t *testing.T) string {
 	return "http://" + testutil.FreeAddress(t)
 }
 
+// timeoutAfterConnecting leaves a command on a busy machine the time to connect. A timeout before
+// that means that the node is unreachable, which has another exit status.
+const timeoutAfterConnecting = " --timeout 1s"
+
 // listen returns a listener that accepts connections, as the kernel does, but never responds.
 func listen(t *testing.T) net.Listener {
 	t.Helper()

@@ -206,5 +206,5 @@ func TestRegisterFindsItsAddress(t *testing.T) {
 	kept.stdout.waitFor(t, "at 127.0.0.1:81")
 	kept.stop(exitOK)
 	run(t, "127.0.0.1:1", "register web --port 80").wantError(exitUnreachable, "--address")
-	run(t, listen(t).Addr().String(), "register web --port 80 --timeout 10ms").wantError(exitTimeout)
+	run(t, listen(t).Addr().String(), "register web --port 80"+timeoutAfterConnecting).wantError(exitTimeout)
 }

@@ -91,7 +91,7 @@ func TestWatchTimeoutAppliesToFirstEvent(t *testing.T) {
 	t.Parallel()
 	run(t, unusedAddress(t), "watch payments").wantError(exitUnreachable, "127.0.0.1")
 	unresponsive := serveHandler(t, func(_ nethttp.ResponseWriter, r *nethttp.Request) { <-r.Context().Done() })
-	run(t, unresponsive, "watch payments --timeout 100ms").wantError(exitTimeout, "100ms")
+	run(t, unresponsive, "watch payments"+timeoutAfterConnecting).wantError(exitTimeout, "1s")
 
 	w := start(t, serveCluster(t), "watch payments --timeout 1s -o json")
 	w.stdout.waitFor(t, "snapshot")
