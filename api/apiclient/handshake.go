@@ -32,7 +32,10 @@ func (h *handshaker) handshake(ctx context.Context, conn net.Conn, address strin
 	secure := tls.Client(conn, config)
 	if err := secure.HandshakeContext(ctx); err != nil {
 		_ = conn.Close()
-		return nil, cmp.Or(context.Cause(ctx), err)
+		if cause := context.Cause(ctx); cause != nil {
+			return nil, cause
+		}
+		return nil, err
 	}
 	h.lastWasHybrid.Store(secure.ConnectionState().CurveID == tls.X25519MLKEM768)
 	return secure, nil
