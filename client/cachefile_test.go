@@ -32,6 +32,31 @@ func keep(t *testing.T, n *testNode, file string) {
 	}
 }
 
+func TestLargeCacheIsSavedLessOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := newCluster(t, "C1")
+		for n := range 400 {
+			cluster.put("payments", fmt.Sprint(n), registry.Healthy)
+		}
+		file := filepath.Join(t.TempDir(), "cache")
+		c := newClient(t, func(c *Config) { c.CacheFile = file }, startNode(t, cluster))
+		wantSavedAfter := func(pause time.Duration, want int) {
+			t.Helper()
+			synctest.Sleep(pause)
+			if saved, err := readCacheFile(file); err != nil || len(saved.services[0].Instances) != want {
+				t.Fatalf("the file does not have %d instances; error: %v", want, err)
+			}
+		}
+		if _, err := c.Discover(t.Context(), "payments"); err != nil {
+			t.Fatal(err)
+		}
+		wantSavedAfter(cacheFileDelay, 400)
+		cluster.put("payments", "new", registry.Healthy)
+		wantSavedAfter(1500*time.Millisecond, 400)
+		wantSavedAfter(time.Second, 401)
+	})
+}
+
 func TestCacheFileServesReadsWhileNoNodeResponds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := newCluster(t, "C1")
