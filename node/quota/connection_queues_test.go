@@ -15,16 +15,12 @@ func TestConnectionsOfABusyAddressAreQueued(t *testing.T) {
 		cs := NewConnections(1000, newMemory(), slog.New(slog.DiscardHandler))
 		c, _ := connect(cs, "127.0.0.1")
 		waits := func(f func()) bool {
-			for range cap(c.address.slots) { // Other connections have all slots.
-				c.address.slots <- struct{}{}
-			}
+			freeSlots := takeSlots(c.address.queue)
 			var done atomic.Bool
 			go func() { f(); done.Store(true) }()
 			synctest.Wait()
 			waiting := !done.Load()
-			for range cap(c.address.slots) {
-				<-c.address.slots
-			}
+			freeSlots()
 			synctest.Wait()
 			return waiting
 		}
@@ -102,9 +98,7 @@ func startRead(c *Conn) <-chan error {
 func TestHandshakesDelayOnlyOtherHandshakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cs, began := manyAddresses(), time.Now()
-		for range cap(cs.handshakes.slots) {
-			cs.handshakes.acquire(t.Context())
-		}
+		takeSlots(cs.handshakes)
 		first, _ := connect(cs, "127.0.0.1")
 		second, _ := connect(cs, "127.0.0.1")
 		other, _ := connect(cs, "127.0.0.2")
@@ -170,6 +164,7 @@ func TestWaitOfAClientHelloCountsForItsHandshake(t *testing.T) {
 	}
 }
 
+// takeSlots fills an empty queue, as other connections would.
 func takeSlots(q *queue) (free func()) {
 	for range cap(q.slots) {
 		q.slots <- struct{}{}
@@ -220,9 +215,7 @@ func TestOneBusyAddressMakesNoOtherWait(t *testing.T) {
 		cs := NewConnections(1000, newMemory(), slog.New(slog.DiscardHandler))
 		other, _ := connect(cs, "127.0.0.1")
 		defer cs.node.release() // This ends the last read.
-		for range cap(cs.node.slots) {
-			cs.node.acquire(t.Context())
-		}
+		takeSlots(cs.node)
 		for n, busy := range []string{"127.0.0.2", "127.0.0.3"} {
 			for range someConnections {
 				connect(cs, busy)
