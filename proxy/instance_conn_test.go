@@ -2,7 +2,9 @@ package proxy
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +12,7 @@ import (
 	"net/http/httptest"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -141,5 +144,28 @@ func TestBodyAfterHeadOrNotModifiedReachesNoOtherCaller(t *testing.T) {
 			}
 			f.get(target).want("ok")
 		}
+	}
+}
+
+// The mesh needs the reset to tell a crash from an idle timeout. The kernel reports it only once, and
+// here the write of the request gets it.
+func TestResetBeforeTheRequestIsReportedAsAReset(t *testing.T) {
+	port := listen(t, "127.0.0.1:0")
+	conn, err := net.Dial("tcp", port.Addr().String())
+	must(t, err)
+	c := newInstanceConn(conn).(*instanceConn)
+	defer c.Close()
+	must(t, port.Close())
+	testutil.Eventually(t, waitLimit, func() error {
+		if c.socket.isConnected() {
+			return errors.New("the connection is still open")
+		}
+		return nil
+	})
+
+	ctx := context.WithValue(t.Context(), callKey{}, &call{cancellation: &cancellation{}})
+	_, err = c.RoundTrip(httptest.NewRequestWithContext(ctx, http.MethodGet, "http://payments/", nil))
+	if !errors.Is(err, syscall.ECONNRESET) {
+		t.Errorf("got %v, want a reset", err)
 	}
 }
