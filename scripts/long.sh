@@ -123,7 +123,7 @@ balancing)
 	MUSTER_BALANCING=${BALANCING:-25} long_test test 2h -run '^$' -bench AllStrategies ./balancing
 	;;
 secure)
-	compare_clusters -systems 'secure|muster' -rows "${ROWS:-^(register|discover)}" -rounds "${ROUNDS:-3}"
+	compare_clusters -systems '^(secure|muster)$' -rows "${ROWS:-^(register|discover)}" -rounds "${ROUNDS:-3}"
 	;;
 consul)
 	compare_clusters -consul-api -rows "${ROWS:-.}" -rounds "${ROUNDS:-2}"
