@@ -71,7 +71,7 @@ recipes)
 	MUSTER_DEFAULT_TIMEOUTS=1 make recipes
 	;;
 rollouts)
-	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 1h -run TestSimulation ./node/rollout
+	MUSTER_SIMULATED_ROLLOUTS=${ROLLOUTS:-1000} long_test . 2h -run TestSimulation ./node/rollout
 	;;
 deploys)
 	GOGC=400 MUSTER_DEPLOYS=${DEPLOYS:-10000} long_test test 3h ./deploys

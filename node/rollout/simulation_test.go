@@ -223,16 +223,19 @@ func TestSimulation(t *testing.T) {
 		{"10% more fail", scenario{pauses: true, excess: 0.1}, limit{10, 0, 0}},
 		{"2% more fail", scenario{pauses: true, excess: 0.02}, shownOnly},
 	} {
-		for _, test.rate = range rates {
-			t.Run(fmt.Sprintf("%s/rate=%g", test.name, test.rate), func(t *testing.T) {
-				for _, test.failed = range failures {
-					passed := test.passed(test.name, rollouts)
+		for _, rate := range rates {
+			t.Run(fmt.Sprintf("%s/rate=%g", test.name, rate), func(t *testing.T) {
+				t.Parallel()
+				sc := test.scenario
+				sc.rate = rate
+				for _, sc.failed = range failures {
+					passed := sc.passed(test.name, rollouts)
 					want := test.limit
-					if test.outage && test.rate < 1 && test.failed > 0.01 {
+					if sc.outage && rate < 1 && sc.failed > 0.01 {
 						// The canary gets nine calls. If the outage hits four, one ordinary failure makes it most.
 						want.minPassed = 98
 					}
-					if test.rate >= want.fromRate && (passed < want.minPassed || passed > want.maxPassed) {
+					if rate >= want.fromRate && (passed < want.minPassed || passed > want.maxPassed) {
 						t.Errorf("%g%% passed, want %g to %g%%", passed, want.minPassed, want.maxPassed)
 					}
 				}
